@@ -39,9 +39,8 @@ export async function countJobs(change: JobChange, counted: ListedState[], signa
   return isEmpty ? { ...answer, count: 0 } : answer;
 }
 
-/** Returns the number of jobs that were changed. */
-export const changeJobs = async (change: JobChange, confirmed: { preview: string; out_of_order?: true }, onProgress: (progress: Changed) => void) =>
-  (await follow(`/jobs/${change.action}`, { ...bodyOf(change), ...confirmed }, new AbortController().signal, onProgress)).count;
+export const changeJobs = (change: JobChange, confirmed: { preview: string; out_of_order?: true }, onProgress: (progress: Changed) => void) =>
+  follow(`/jobs/${change.action}`, { ...bodyOf(change), ...confirmed }, new AbortController().signal, onProgress);
 
 export type Tree = Schemas["TreeAnswer"];
 
@@ -49,7 +48,8 @@ const treePath = (group: string, root: string) => `/groups/${segment(group)}/tre
 
 export const getTree = (group: string, root: string, signal: AbortSignal) => call<Tree>(treePath(group, root), { signal });
 
-export const cancelTree = (group: string, root: string) => call<Tree>(`${treePath(group, root)}/cancel`, { method: "POST" });
+/** The broker refuses a tree that has failed meanwhile, which could otherwise never be retried. */
+export const cancelRunningTree = (group: string, root: string) => call<Tree>(`${treePath(group, root)}/cancel?if_state=running`, { method: "POST" });
 
 /** Returns the number of jobs that were retried. A call that is repeated with the same `key` acts only once. */
 export const retryTree = async (group: string, root: string, key: string) =>

@@ -54,9 +54,13 @@ export const changeTopic = (topic: string, change: Schemas["TopicChange"]) =>
 /** Keeps a URL below the 8 KiB that proxies usually accept. */
 const ENDS_PER_REQUEST = 200;
 
+/** The offsets of a partition that readers do not see yet, because of an open transaction. */
+export const hiddenIn = (partition: Topic["partitions"][number]) => partition.log_end_offset - partition.last_stable_offset;
+
 /** Deletes the messages that the topic had when it was described. */
 export async function emptyTopic({ name, created_ms, partitions }: Topic): Promise<void> {
-  const ends = partitions.map((each) => `${each.partition}:${each.last_stable_offset}`);
+  // The partitions with open transactions come first, so that a refusal finds nothing deleted.
+  const ends = partitions.toSorted((one, other) => hiddenIn(other) - hiddenIn(one)).map((each) => `${each.partition}:${each.log_end_offset}`);
   for (let start = 0; start < ends.length; start += ENDS_PER_REQUEST) {
     const before = ends.slice(start, start + ENDS_PER_REQUEST).join();
     await call<void>(`/topics/${segment(name)}/records${query({ before, created_ms })}`, { method: "DELETE" });
@@ -108,7 +112,8 @@ export const getGroup = (group: string, signal: AbortSignal) => call<Group>(`/gr
 export const previewReset = async (group: string, reset: Schemas["Reset"]) =>
   (await call<Schemas["ResetAnswer"]>(`/groups/${segment(group)}/reset`, { method: "POST", body: { ...reset, dry_run: true } })).offsets;
 
+/** The broker refuses the moves if the group is no longer where they begin. */
 export const setOffsets = (group: string, moves: OffsetMove[]) =>
-  call<unknown>(`/groups/${segment(group)}/offsets`, { method: "PUT", body: { offsets: moves.map(({ topic, partition, to }) => ({ topic, partition, offset: to })) } });
+  call<unknown>(`/groups/${segment(group)}/offsets`, { method: "PUT", body: { offsets: moves.map(({ to, ...rest }) => ({ ...rest, offset: to })) } });
 
 export const deleteGroup = (group: string) => call<void>(`/groups/${segment(group)}`, { method: "DELETE" });

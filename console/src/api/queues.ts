@@ -85,8 +85,8 @@ export type JobAction = "retry" | "cancel";
 /** `crypto.randomUUID` is missing on pages that are served without TLS. */
 export const newIdempotencyKey = () => crypto.getRandomValues(new Uint32Array(4)).join("-");
 
-/** With `running`, jobs are cancelled even if they are running. With `fresh`, they are retried without their bookmarks. */
-export type ChosenJobs = { ids: string[]; running?: true; fresh?: true; out_of_order?: true };
+/** `if_state` is the state that was shown: jobs in another state are refused. With `fresh`, they are retried without their bookmarks. */
+export type ChosenJobs = { ids: string[]; if_state: ListedState; fresh?: true; out_of_order?: true };
 
 /** Whether a retry was refused because later events of a job's key have been handled. `out_of_order` overrides that. */
 export const isOvertaken = (error: unknown) => error instanceof Refusal && error.code === "JOB_OVERTAKEN";
@@ -95,17 +95,24 @@ export const isOvertaken = (error: unknown) => error instanceof Refusal && error
 export const changeJobs = async (queue: QueueName, action: JobAction, body: ChosenJobs, key: string) =>
   (await call<Schemas["JobCount"]>(`${pathOf(queue)}/jobs/${action}`, { method: "POST", body, headers: { "Idempotency-Key": key } })).count;
 
-/** Like `changeJobs`, but skips the jobs whose state no longer allows it. The broker changes all or none, so a refused list is halved. */
-export async function changeRemainingJobs(queue: QueueName, action: JobAction, body: ChosenJobs, key: string): Promise<number> {
+/**
+ * Like `changeJobs`, but leaves out the jobs whose state no longer allows it. The members of cancelled trees count as `skipped`.
+ *
+ * The broker changes all or none, so a refused list is halved.
+ */
+export async function changeRemainingJobs(queue: QueueName, action: JobAction, body: ChosenJobs, key: string): Promise<{ count: number; skipped: number }> {
   const { ids } = body;
   try {
-    return await changeJobs(queue, action, body, key);
+    return { count: await changeJobs(queue, action, body, key), skipped: 0 };
   } catch (error) {
-    if (!(error instanceof Refusal && ["JOB_FINISHED", "WRONG_JOB_STATE"].includes(error.code))) throw error;
-    if (ids.length === 1) return 0;
+    const code = error instanceof Refusal ? error.code : "";
+    const hasCancelledTree = action === "retry" && code === "INVALID_JOB_REQUEST";
+    if (!hasCancelledTree && !["JOB_FINISHED", "WRONG_JOB_STATE"].includes(code)) throw error;
+    if (ids.length === 1) return { count: 0, skipped: Number(hasCancelledTree) };
     const half = Math.ceil(ids.length / 2);
     const first = await changeRemainingJobs(queue, action, { ...body, ids: ids.slice(0, half) }, key);
-    return first + (await changeRemainingJobs(queue, action, { ...body, ids: ids.slice(half) }, key));
+    const second = await changeRemainingJobs(queue, action, { ...body, ids: ids.slice(half) }, key);
+    return { count: first.count + second.count, skipped: first.skipped + second.skipped };
   }
 }
 

@@ -333,12 +333,13 @@ export interface components {
             offsets: components["schemas"]["OffsetAnswer"][];
         };
         NewOffsets: {
-            offsets: components["schemas"]["NewOffset"][];
+            offsets: components["schemas"]["OffsetChange"][];
         };
-        NewOffset: {
+        OffsetChange: {
             topic: string;
             partition: number;
             offset: number;
+            from?: number | null;
         };
         Reset: {
             topic: string;
@@ -573,14 +574,17 @@ export interface components {
             states?: ("delayed" | "failed" | "waiting")[] | null;
             fresh?: boolean;
             out_of_order?: boolean;
+            if_state?: ("delayed" | "failed" | "waiting") | null;
         };
         JobCount: {
             count: number;
+            skipped?: number;
         };
         JobsToCancel: {
             ids?: string[] | null;
             states?: ("delayed" | "failed" | "ready" | "waiting")[] | null;
             running?: boolean;
+            if_state?: ("delayed" | "failed" | "ready" | "running" | "waiting") | null;
         };
         NewJob: {
             id: string;
@@ -742,6 +746,7 @@ export interface components {
             } | null;
             found?: number | null;
             is_finding?: boolean;
+            skipped?: number;
         };
         TaskToCancel: {
             task?: string | null;

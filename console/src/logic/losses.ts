@@ -1,6 +1,7 @@
 /** What a change of a setting would delete, in words. Each amount is an upper bound. */
 
-import type { QueueRow, Topic, TopicRow } from "../api/types";
+import { hiddenIn } from "../api/broker";
+import type { Counted, QueueRow, Topic, TopicRow } from "../api/types";
 import { bytes, plural } from "./format";
 import { limitOf } from "./quantities";
 
@@ -33,12 +34,19 @@ export function retentionOf(topic: Topic, policy = settingOf(topic, "cleanup.pol
 
 const beyond = (name: string, value: string) => (name === "retention.ms" ? `the messages older than ${value}` : `the oldest messages beyond ${value} in a partition`);
 
+/** All messages of a topic. Those that an open transaction hides are not counted exactly. */
+export function storedCount({ record_count, record_count_exact, partitions }: Topic): Counted {
+  const hidden = partitions.reduce((sum, each) => sum + hiddenIn(each), 0);
+  return { record_count: record_count === null ? null : record_count + hidden, record_count_exact: record_count_exact && hidden === 0 };
+}
+
 /** Null if the change deletes nothing. */
 export function topicLoss(topic: Topic, change: SettingChange): Loss | null {
   const deleted = deletedMessages(topic, change);
   if (deleted === "") return null;
   const size = bytes(topic.size_bytes);
-  const amount = topic.record_count === null ? `${size} of messages` : `${plural(topic.record_count, "message")} (${size})`;
+  const { record_count } = storedCount(topic);
+  const amount = record_count === null ? `${size} of messages` : `${plural(record_count, "message")} (${size})`;
   return { effect: `The broker will delete ${deleted}.`, amount: `up to ${amount}` };
 }
 

@@ -1,6 +1,7 @@
 /** What happens next to the jobs that a button has started or retried, in words. */
 
 import type { Job, Queue } from "../api/types";
+import { plural } from "./format";
 
 /** More would not be read before the message is gone. */
 const SENTENCES_MAX = 2;
@@ -50,3 +51,6 @@ export function withProspects(headline: string, prospects: readonly Prospect[]):
   const sentences = [...idsByNews].slice(0, SENTENCES_MAX).map(([text, ids]) => `Job ${ids[0]} ${text}${ids.length > 1 ? " (the same for others)" : ""}.`);
   return sentences.length === 0 ? headline : `${headline}. ${sentences.join(" ")}`;
 }
+
+/** For the members of cancelled trees, which a retry leaves as they are. */
+export const skippedText = (count: number) => `skipped ${plural(count, "member of a cancelled tree", "members of cancelled trees")}`;

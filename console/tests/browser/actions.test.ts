@@ -268,6 +268,35 @@ test("a deletion that cannot spare later data points out that its amount has cha
   await grow("Delete group", /from 23 unfinished jobs .* to 33 unfinished jobs/);
 });
 
+test("listed jobs that someone else has retried meanwhile are not cancelled", async () => {
+  const queue = queueOf(broker, "revived");
+  await queue.enqueue(3, "mail");
+  await queue.fail(3);
+  const { view, page } = await open(`#/queues/revived/${queue.topic}/failed`);
+  await page.getByRole("searchbox").fill("mail");
+  await click(view, "Cancel 3 jobs…");
+  await broker.call("POST", `${queue.path}/jobs/retry`, { ids: ["0-0", "0-2"] });
+  await click(view, "Cancel 3 jobs");
+  await page.getByText("Cancelled 1 job; 2 jobs were no longer failed").waitFor();
+  expect(await queue.counts()).toMatchObject({ ready: 2, failed: 0 });
+});
+
+test("a live tail drops the messages of a deleted topic, and shows all of the new one", async () => {
+  await broker.call("POST", "/topics", { name: "followed" });
+  const view = await openConsole({ url: broker.url });
+  await view.follow("#/topics/followed?from=live");
+  await produce("followed", 2, "former");
+  await expect.poll(() => view.rows("Messages").count()).toBe(2);
+
+  await click(view, "Pause"); // so that the tail reconnects only when the new topic is the longer one
+  await broker.call("DELETE", "/topics/followed");
+  await broker.call("POST", "/topics", { name: "followed" });
+  await produce("followed", 3, "latter");
+  await click(view, "Go on");
+  await view.page.getByText("was deleted and created again").waitFor();
+  await expect.poll(() => view.rows("Messages").allInnerTexts()).toEqual(Array(3).fill(expect.stringContaining("latter")));
+});
+
 test("a reset sets the offsets of its preview, and a late preview of another choice is not shown", async () => {
   await produce("moves", 10);
   await broker.call("PUT", "/groups/movers/offsets", { offsets: [{ topic: "moves", partition: 0, offset: 4 }] });
@@ -287,6 +316,24 @@ test("a reset sets the offsets of its preview, and a late preview of another cho
   await click(view, "Reset 1 offset");
   await page.getByText("1 offset of moves reset").waitFor();
   expect(await committed()).toBe(10);
+});
+
+test("a reset is refused if the group has read on since its preview", async () => {
+  await produce("read-on", 40);
+  const commit = (offset: number) => broker.call("PUT", "/groups/readers-on/offsets", { offsets: [{ topic: "read-on", partition: 0, offset }] });
+  await commit(20);
+  const { view, page, dialog } = await open("#/groups/readers-on");
+  await click(view, "Reset offsets…");
+  await click(view, "Preview");
+  await dialog.getByText("−20").waitFor();
+  await commit(35);
+  await click(view, "Reset 1 offset");
+  await dialog.getByText("has changed from 20 to 35").waitFor();
+
+  await click(view, "Preview");
+  await dialog.getByText("−35").waitFor();
+  await click(view, "Reset 1 offset");
+  await page.getByText("1 offset of read-on reset").waitFor();
 });
 
 test("a reset of a queue says how many jobs it drops, and that finished jobs run again", async () => {

@@ -67,6 +67,33 @@ test("an open transaction is named until it ends, and its marker is not a messag
   await view.page.getByText("1 message", { exact: true }).waitFor();
 });
 
+test("the dialogs that delete also count and delete the messages that an open transaction hides", async () => {
+  const produce = (count: number) => broker.call("POST", "/topics/hidden/records", { records: Array(count).fill({ key: "k", value: "v" }) });
+  await produce(10);
+  const script = join(REPOSITORY, "tests/integration/console/transaction.py");
+  const producer = spawn(PYTHON, [script, String(broker.port), "hidden", "billing-2"], { stdio: ["pipe", "pipe", "inherit"] });
+  onTestFinished(() => void producer.kill());
+  await once(producer.stdout, "data");
+  await produce(100);
+
+  const view = await openConsole({ url: broker.url });
+  const dialog = view.page.getByRole("dialog");
+  await view.goto("#/topics/hidden");
+  const ask = async (action: string) => {
+    await view.page.getByLabel("More actions").click();
+    await view.page.getByText(action).click();
+    await dialog.getByText("at most 111 messages").waitFor();
+  };
+  await ask("Delete topic…");
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await ask("Delete messages…");
+  await dialog.getByRole("textbox").fill("hidden");
+  await dialog.getByRole("button", { name: "Delete messages" }).click();
+  producer.stdin.end();
+  await view.page.getByText("Deleted at most 111 messages").waitFor();
+  expect(await broker.call("GET", "/topics/hidden")).toMatchObject({ partitions: [{ log_start_offset: 111 }] });
+});
+
 test("a refusal does not look like a group that keeps up, or like a topic that nobody reads", async () => {
   const view = await openConsole({ url: broker.url });
   await view.goto("#/groups/billing");

@@ -77,6 +77,40 @@ test("a tree can be retried and cancelled, which spares other jobs", async () =>
   expect(await queue.counts()).toMatchObject({ ready: 1 });
 });
 
+test("a retry of many jobs skips the members of a cancelled tree, and says so", async () => {
+  const { queue, root, page } = await plant("skipping");
+  await queue.fail(2);
+  await broker.call("POST", `/groups/skipping/trees/${root}/cancel`);
+  const view = await openConsole({ url: broker.url });
+  await view.goto(`${page}&state=failed`);
+  await click(view, "Retry matches…");
+  await click(view, "Retry 2 jobs");
+  await view.page.getByText("skipped 2 members of cancelled trees").waitFor();
+
+  await view.goto(`#/queues/skipping/${queue.topic}/failed`);
+  await view.page.getByRole("searchbox").fill("task");
+  await click(view, "Retry 3 jobs…");
+  await click(view, "Retry 3 jobs");
+  await view.page.getByText(/1 job.*; skipped 2 members of cancelled trees/).waitFor();
+  expect(await queue.counts()).toMatchObject({ ready: 1, failed: 2 });
+});
+
+test("a tree that fails while the question is open is not cancelled, and can be retried", async () => {
+  const queue = queueOf(broker, "late");
+  const root = crypto.randomUUID();
+  await broker.call("POST", `/topics/${queue.topic}/records`, { value: { task: "discover", id: root, args: [] }, headers: { "logmq-job-tree": root } });
+  await broker.call("PUT", queue.path);
+  const view = await openConsole({ url: broker.url });
+  await view.goto(`#/tasks/jobs?group=late&tree=${root}`);
+  await click(view, "Cancel tree…");
+  await queue.fail(1);
+  await broker.call("GET", `/groups/late/trees/${root}?timeout_ms=20000`);
+
+  await click(view, "Cancel tree");
+  await view.page.getByRole("dialog").getByText("is failed instead of running").waitFor();
+  expect(await broker.call("POST", `/groups/late/trees/${root}/retry`)).toEqual({ count: 1 });
+});
+
 test("an unknown tree says so", async () => {
   await plant("unknown");
   const view = await openConsole({ url: broker.url });

@@ -489,7 +489,8 @@ class AsyncLog:
         - `words` must all occur in a job's arguments, its error or the name of its task, in any case.
         - `argument` is the name or the position of an argument with its exact value, such as `("user_id", 37)`.
         - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`.
-        - `since` and `until` are a `datetime`, or a `timedelta` for an age.
+        - `since` and `until` are a `datetime`, or a `timedelta` for an age. They concern the time at which a job ended,
+          or else was enqueued.
         - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a
           list of such ids, and `schedule` the name of the schedule that has sent the job.
         - `key` is the hash of an exclusive key or of a limit's key, as `logmq task keys` shows it.

@@ -26,9 +26,9 @@ from logmq.wire.http.groups import (
     GroupAnswer,
     GroupJobs,
     GroupLine,
-    NewOffset,
     NewOffsets,
     OffsetAnswer,
+    OffsetChange,
 )
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP
 from logmq.wire.http.topics import (
@@ -199,7 +199,7 @@ def delete_group(server: Address, name: str) -> None:
 
 def set_offsets(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> None:
     """Commit the offsets of several partitions: all or none, unless the port has no HTTP."""
-    body = NewOffsets([NewOffset(topic, index, offset) for index, offset in offsets.items()])
+    body = NewOffsets([OffsetChange(topic, index, offset) for index, offset in offsets.items()])
     try:
         call(server, SET_OFFSETS(body, group=name))
     except NoListing as no_http:

@@ -33,6 +33,7 @@ from logmq.client.requests import Offset
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, OffsetOutOfRange, RetriableError, Unavailable
 from logmq.model import Format
+from logmq.remote.open_transactions import wait_for_stable_ends
 from logmq.remote.ports import describe, serves_http
 from logmq.remote.retries import Outage, report
 from logmq.runtime.clock import monotonic
@@ -127,6 +128,20 @@ class MessageSource:
             if decodes:
                 return replace(self, detail=Detail.DECODED)
         return replace(self, detail=Detail.RECORDS) if whole else self
+
+    async def past_transactions(self, end: str | None) -> MessageSource:
+        """A source for an export, once no open transaction hides a message that is there now, before `end`.
+
+        Raises: ServerError: a transaction has not ended in time.
+        """
+        if self.detail is Detail.VALUES or self.topic.format == Format.PLAIN:  # it has no HTTP, or no transactions
+            return self
+        async with HttpLink(self.server) as link:
+            stable_ends = await wait_for_stable_ends(link, self.topic.name, self.starts, end)
+
+        ends = {index: stable_ends.get(index, earlier) for index, earlier in self.ends.items()}
+        partitions = tuple([replace(one, high_watermark=ends[one.index]) for one in self.topic.partitions])
+        return replace(self, topic=replace(self.topic, partitions=partitions), ends=ends)
 
     async def between(self, start: str, end: str | None) -> MessageSource:
         """A source for a range of positions: offsets, `earliest`, `latest`, `-10` or `@<ms>`."""

@@ -43,6 +43,7 @@ class Move:
         *,
         finish: bool = False,
         force: bool = False,
+        stopped_groups: tuple[str, ...] = (),
         before_copy: Callable[[], None] = _nothing,
         after_copy: Callable[[], None] = _nothing,
     ) -> KafkaMigration:
@@ -64,7 +65,10 @@ class Move:
                 before_copy()
                 await migration.copy(lambda *_: None)
                 after_copy()
-                await (migration.finish(force=force, quiet_ms=0) if finish else migration.check())
+                if finish:
+                    await migration.finish(force=force, stopped_groups=stopped_groups, quiet_ms=0)
+                else:
+                    await migration.check()
                 return migration
 
         return asyncio.run(run())

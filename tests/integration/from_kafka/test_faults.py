@@ -168,13 +168,31 @@ def test_the_finish_needs_every_coordinator_or_the_names_of_the_groups(site: Sit
     site.check_copy()
 
 
-def test_a_group_of_the_streams_protocol_is_named(site: Site) -> None:
+def test_a_group_of_the_streams_protocol_counts_as_running_until_it_is_confirmed(site: Site) -> None:
     site.proxy.edits[api.LIST_GROUPS] = lambda one: each(one, "groups", protocol_type="streams")
     code, output = site.move.command("--dry-run")
     assert (code, "group billing uses group.protocol=streams" in output) == (0, True), output
     assert "group.protocol=classic" in output
-    site.move.run(finish=True)
+
+    with pytest.raises(MigrationRefused) as refusal:
+        site.move.run(finish=True, stopped_groups=("another",))
+    assert "add --stopped-group billing" in refusal.value.__notes__[0]
+    site.move.run(finish=True, stopped_groups=("billing",))
     site.check_copy()
+
+
+@pytest.mark.parametrize("described_as", ["", "connect"])
+def test_a_group_without_offsets_counts_as_running_only_if_kafka_does_not_describe_it(
+    site: Site, described_as: str
+) -> None:
+    """Kafka describes the groups of Connect's workers and of a schema registry, but not a share group."""
+    site.proxy.edits[api.LIST_GROUPS] = lambda one: each(one, "groups", group_id="other", protocol_type="other")
+    site.proxy.edits[api.DESCRIBE_GROUPS] = lambda one: each(one, "groups", protocol_type=described_as)
+    if not described_as:
+        with pytest.raises(MigrationRefused) as refusal:
+            site.move.run(finish=True)
+        assert "add --stopped-group other" in refusal.value.__notes__[0]
+    site.move.run(finish=True, stopped_groups=() if described_as else ("other",))
 
 
 def test_a_stopped_static_member_gets_other_advice_than_a_running_consumer(site: Site) -> None:

@@ -242,7 +242,7 @@ def read_events(broker: RestorableBroker, last_id: str, last: bytes) -> tuple[li
 def test_live_streams_resume_where_the_logs_diverge(
     broker: RestorableBroker, log: logmq.Client, has_copy: bool
 ) -> None:
-    """Server-Sent Events do so by their last id, a WebSocket by its last position and the epoch of its start."""
+    """Server-Sent Events do so by their last id, a WebSocket by its last position and the origin of its start."""
     log.topic("orders").send_many(KEPT)
     if has_copy:
         broker.save()
@@ -250,7 +250,8 @@ def test_live_streams_resume_where_the_logs_diverge(
     _, last_id = read_events(broker, "", LOST[-1])
     with connect(f"ws://{broker.address}/topics/orders/stream") as socket:
         begin = json.loads(socket.recv(30))
-    assert last_id == f"{begin['position']}@{begin['epoch']}" == f"14@{begin['epoch']}"
+    assert last_id == f"{begin['position']}@{begin['origin']}"
+    assert last_id.startswith(f"14@{begin['epoch']}-")
     broker.restore()
     if not has_copy:  # a 404 would make EventSource give up
         assert read_events(broker, last_id, b"") == ([], last_id)

@@ -120,12 +120,14 @@ async def test_no_reader_in_key_order_passes_a_hidden_message(simulation):
     for part in ({"after": first}, {"after": hidden}, {"start": {OLD_HOME: 1}}):
         assert await history(topic, MOVING, **part) == []
     assert await history(topic, "unaffected") == [1]
-    assert (await simulation.http("POST", "/topics/t/copies", {"to": "copy"})).status == 429
+    assert (await simulation.http("POST", "/topics/t/copies", {"to": "copy"})).status == 409
+    await topic.send(2, key="unaffected", partition=2)  # so that a range has a later generation, but ends earlier
+    assert (await simulation.http("POST", "/topics/t/copies", {"to": "copy", "until": "-1"})).status == 429
 
     rebuilding = asyncio.create_task(history(topic, None, key_order=True))
     await asyncio.sleep(1)
     await abort()
-    assert await rebuilding == [100, -70, 5, 1]
+    assert await rebuilding == [100, -70, 5, 1, 2]
     assert await history(topic, MOVING) == [100, -70, 5]
 
 

@@ -3,6 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { useMemo } from "preact/hooks";
 import { previewReset, setOffsets } from "../../api/broker";
+import { Refusal } from "../../api/client";
 import { brokerNow } from "../../api/clock";
 import { getQueue } from "../../api/queues";
 import type { OffsetMove, Queue } from "../../api/types";
@@ -66,7 +67,12 @@ export function ResetOffsets({ group, hasQueues, partitions, onReset, onClose }:
     return null;
   };
   const reset = async ({ moves }: Preview) => {
-    await setOffsets(group, moves);
+    try {
+      await setOffsets(group, moves);
+    } catch (error) {
+      if (error instanceof Refusal && error.code === "PREVIEW_OUTDATED") latest.value = null;
+      throw error;
+    }
     return `${plural(moves.length, "offset")} of ${topic} reset`;
   };
 

@@ -7,7 +7,7 @@ import type { Job, JobState, ListedState } from "../../api/types";
 import { plural } from "../../logic/format";
 import { isTaskQueue } from "../../logic/jobs";
 import { erasedLetters } from "../../logic/losses";
-import { retriedText, withProspects } from "../../logic/prospects";
+import { retriedText, skippedText, withProspects } from "../../logic/prospects";
 import { FormDialog, type Report } from "../../ui/form-dialog";
 import { useOutOfOrder } from "./out-of-order";
 
@@ -56,21 +56,25 @@ export function Confirm({ action, state, ids, search, overtaken, queue, fresh, o
   const verb = fresh ? "Restart" : verbOf(action, state);
   const [key] = useState(newIdempotencyKey); // after a lost response, the button repeats the same request
   const outOfOrder = useOutOfOrder(overtaken);
-  const change = (consent: { out_of_order?: true }) => {
-    if (state === "running") return changeJobs(queue, action, { ids, running: true }, key);
-    const body = { ids, ...consent, ...(fresh && { fresh }) };
-    return isOne ? changeJobs(queue, action, body, key) : changeRemainingJobs(queue, action, body, key);
+  const change = async (consent: { out_of_order?: true }) => {
+    const body = { ids, if_state: state, ...consent, ...(fresh && { fresh }) };
+    return isOne ? { count: await changeJobs(queue, action, body, key), skipped: 0 } : changeRemainingJobs(queue, action, body, key);
   };
   const submit = async (): Promise<Report | null> => {
-    const changed = await outOfOrder.send(change);
-    if (changed === null) return null;
-    const prospects = action === "retry" && changed > 0 ? await prospectsOf(queue.group, sampleOf(queue, ids)) : [];
+    const answer = await outOfOrder.send(change);
+    if (answer === null) return null;
+    const { count: changed, skipped } = answer;
+    const prospects = action === "retry" && changed > 0 && skipped === 0 ? await prospectsOf(queue.group, sampleOf(queue, ids)) : [];
 
     const jobs = isOne && changed === 1 ? what : plural(changed, "job");
-    const skipped = ids.length - changed;
-    const done = action === "cancel" ? `Cancelled ${jobs}` : retriedText(jobs, prospects);
-    if (skipped <= 0) return withProspects(done, prospects);
-    return { warning: withProspects(`${done}; ${plural(skipped, "job was", "jobs were")} no longer ${state}`, prospects) };
+    const missed = ids.length - changed - skipped;
+    const parts = [
+      action === "cancel" ? `Cancelled ${jobs}` : retriedText(jobs, prospects),
+      missed > 0 && `${plural(missed, "job was", "jobs were")} no longer ${state}`,
+      skipped > 0 && skippedText(skipped),
+    ];
+    const text = withProspects(parts.filter(Boolean).join("; "), prospects);
+    return changed < ids.length ? { warning: text } : text;
   };
   return (
     <FormDialog

@@ -56,16 +56,16 @@ export function JobDialog({ queue, id, listed, buttons, onClose }: JobProps) {
   const job = data.value ?? listed;
   const actions = job ? buttons(job) : [];
 
-  const isRestarting = useSignal(false);
+  const restartedState = useSignal<ListedState | null>(null); // as it was shown when the button was pressed
   const isCopying = useSignal(false);
   const copy = useSignal<Copy | null>(null);
   const mayCopy = useMayUseTopic(job && canRunAgain(queue, job) ? queue.topic : undefined, "read", "write");
   if (job && isCopying.value) return <RunAgain queue={queue} job={job} onEnqueued={(made) => (copy.value = made)} onClose={() => (isCopying.value = false)} />;
-  if (job && isRestarting.value) return <Confirm fresh action="retry" state={job.state as ListedState} ids={[job.id]} search="" queue={queue} onDone={reload} onClose={onClose} />;
+  if (job && restartedState.value) return <Confirm fresh action="retry" state={restartedState.value} ids={[job.id]} search="" queue={queue} onDone={reload} onClose={onClose} />;
   const mayChange = actions.length > 0;
   if (mayChange && job?.bookmark !== undefined && actionsOf(job).includes("retry")) {
     actions.unshift(
-      <Button key="restart" onClick={() => (isRestarting.value = true)}>
+      <Button key="restart" onClick={() => (restartedState.value = job.state as ListedState)}>
         Start from the beginning…
       </Button>,
     );

@@ -173,7 +173,7 @@ function JobList({ queue, state, search, isTyping, jobs, status, mayChange, open
   const retry = async (state: ListedState, id: string) => {
     let changed: number;
     try {
-      changed = await changeJobs(queue, "retry", { ids: [id] }, newIdempotencyKey());
+      changed = await changeJobs(queue, "retry", { ids: [id], if_state: state }, newIdempotencyKey());
     } catch (error) {
       if (!isOvertaken(error)) throw error;
       asking.value = { action: "retry", state, ids: [id], search: "", overtaken: words(error) };

@@ -18,8 +18,8 @@ export function useOutOfOrder(refusal: string | null = null) {
         <p>If you retry now, an old event may undo what the later events have done.</p>
       </Notice>
     ),
-    /** The number of jobs that `request` has changed, or null if the dialog has to ask first. */
-    send: async (request: (consent: { out_of_order?: true }) => Promise<number>): Promise<number | null> => {
+    /** The result of `request`, or null if the dialog has to ask first. */
+    send: async <T,>(request: (consent: { out_of_order?: true }) => Promise<T>): Promise<T | null> => {
       try {
         return await request(isAsking ? { out_of_order: true } : {});
       } catch (error) {

@@ -12,7 +12,7 @@ import type { ListedState, Schemas } from "../../api/types";
 import { count, listed, plural } from "../../logic/format";
 import { isTaskQueue } from "../../logic/jobs";
 import { erasedLetters } from "../../logic/losses";
-import { retriedText, withProspects } from "../../logic/prospects";
+import { retriedText, skippedText, withProspects } from "../../logic/prospects";
 import { readingOf } from "../../logic/time";
 import { useResource } from "../../resource";
 import { useChangedAmount } from "../../ui/changed-amount";
@@ -100,18 +100,20 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
   const submit = async (): Promise<Report | null> => {
     progress.value = null;
     const sample = action === "retry" ? await sampleOfSearch(filter, chosen) : [];
-    const changed = await send();
-    if (changed === null) return null;
-    const prospects = changed > 0 ? await prospectsOf(filter.group, sample) : [];
+    const answer = await send();
+    if (answer === null) return null;
+    const { count: changed, skipped = 0 } = answer;
+    const prospects = changed > 0 && skipped === 0 ? await prospectsOf(filter.group, sample) : [];
 
-    const missed = counted!.count - changed;
+    const missed = counted!.count - changed - skipped;
     const parts = [
       action === "cancel" ? `Cancelled ${plural(changed, "job")}` : retriedText(plural(changed, "job"), prospects),
       missed > 0 && `${plural(missed, "job was", "jobs were")} no longer ${listed(chosen, "or")}`,
+      skipped > 0 && skippedText(skipped),
       left && `left ${left}`,
     ];
     const text = withProspects(parts.filter(Boolean).join("; "), prospects);
-    return missed > 0 ? { warning: text } : text;
+    return missed > 0 || skipped > 0 ? { warning: text } : text;
   };
 
   const jobs = shown ?? "jobs";

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { useState } from "preact/hooks";
-import { cancelTree, getTree, retryTree, type Tree } from "../../api/application";
+import { cancelRunningTree, getTree, retryTree, type Tree } from "../../api/application";
 import { newIdempotencyKey, type JobAction } from "../../api/queues";
 import { NO_FILTER, searchJobs } from "../../api/tasks";
 import { count, plural } from "../../logic/format";
@@ -107,7 +107,7 @@ function Confirm({ action, group, root, ...dialog }: { action: JobAction; group:
   }
   const done = ({ state }: Tree) => (state === "done" ? { warning: "The tree was already done" } : "Cancelled the tree");
   return (
-    <FormDialog danger title="Cancel this tree?" action="Cancel tree" submit={() => cancelTree(group, root)} done={done} {...shared}>
+    <FormDialog danger title="Cancel this tree?" action="Cancel tree" submit={() => cancelRunningTree(group, root)} done={done} {...shared}>
       <p>All unfinished members are cancelled, also those that are running or arrive later. A cancelled tree cannot be retried.</p>
     </FormDialog>
   );

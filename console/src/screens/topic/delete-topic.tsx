@@ -5,6 +5,7 @@ import { deleteTopic, emptyTopic, getGroups } from "../../api/broker";
 import type { GroupRow, Topic } from "../../api/types";
 import { bytes, listed } from "../../logic/format";
 import { isBehind, lagText, messageCount } from "../../logic/lag";
+import { storedCount } from "../../logic/losses";
 import { useResource } from "../../resource";
 import { go, link } from "../../router";
 import { mayMissSome } from "../../session";
@@ -77,7 +78,7 @@ function OtherReaders({ readers, isUnknown }: { readers: GroupRow[] | null; isUn
 
 function messagesOf(topic: Topic): string {
   const size = bytes(topic.size_bytes);
-  return topic.record_count === null ? `${size} of messages` : `${messageCount(topic)} (${size})`;
+  return topic.record_count === null ? `${size} of messages` : `${messageCount(storedCount(topic))} (${size})`;
 }
 
 const LISTED_MAX = 4;

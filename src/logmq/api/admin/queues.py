@@ -61,6 +61,7 @@ from logmq.wire.http.queues import (
     ParentPage,
     ParentsQuery,
     QueueAnswer,
+    skipped_warning,
 )
 from logmq.wire.http.tasks import short_name_problem
 from logmq.wire.job_state import CountedState, DroppedState, RetriedState
@@ -369,15 +370,18 @@ class QueueAdmin:
         *,
         fresh: bool = False,
         out_of_order: bool = False,
+        if_state: Any = None,
     ) -> int:
-        """Retry or cancel some jobs. With `running`, it also cancels running ones."""
+        """Retry or cancel some jobs, if they are in `if_state`. With `running`, it also cancels running ones."""
+        if if_state is not None:
+            check_states([if_state], RetriedState if action == "retry" else CountedState)
         ids = list(dict.fromkeys(map(self._id_of, jobs)))
         if len(ids) > JOBS_TAKEN_MAX:
             raise ValueError(f"{action} takes at most {JOBS_TAKEN_MAX} jobs at once, not {len(ids)}; see {action}_all")
         if checked(running, bool, "running") and ids:
-            request = CANCEL_JOBS(JobsToCancel(ids, running=True), **self._queue)
+            request = CANCEL_JOBS(JobsToCancel(ids, running=True, if_state=if_state), **self._queue)
             return (await self._call(f"cancel jobs in {self._name}", request)).count
-        return await self._change_jobs(action, ids, None, fresh, out_of_order) if ids else 0
+        return await self._change_jobs(action, ids, None, fresh, out_of_order, if_state) if ids else 0
 
     async def change_all(
         self, action: str, states: Sequence[str], *, fresh: bool = False, out_of_order: bool = False
@@ -387,14 +391,23 @@ class QueueAdmin:
         return await self._change_jobs(action, None, list(states), fresh, out_of_order)
 
     async def _change_jobs(
-        self, action: str, ids: list[str] | None, states: list[Any] | None, fresh: bool, out_of_order: bool
+        self,
+        action: str,
+        ids: list[str] | None,
+        states: list[Any] | None,
+        fresh: bool,
+        out_of_order: bool,
+        if_state: Any = None,
     ) -> int:
         if action == "retry":
             options = checked(fresh, bool, "fresh"), checked(out_of_order, bool, "out_of_order")
-            request = RETRY_JOBS(JobsToRetry(ids, states, *options), **self._queue)
+            request = RETRY_JOBS(JobsToRetry(ids, states, *options, if_state), **self._queue)
         else:
-            request = CANCEL_JOBS(JobsToCancel(ids, states), **self._queue)
-        return (await self._call(f"{action} jobs in {self._name}", request)).count
+            request = CANCEL_JOBS(JobsToCancel(ids, states, if_state=if_state), **self._queue)
+        changed = await self._call(f"{action} jobs in {self._name}", request)
+        if changed.skipped:
+            _log.warning(skipped_warning(changed.skipped))
+        return changed.count
 
     async def settings(self) -> QueueSettings:
         """The group's settings, with this queue's own limits."""

@@ -19,19 +19,29 @@ from logmq.api.codec.json_values import json_encoder
 from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, LimitOverride, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
+from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobId, UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
 from logmq.records.job_keys import read_key
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.queues import CLEAR_OVERRIDE, LIST_OVERRIDES, OVERRIDE_LIMIT, RESUME_KEY, LimitNumbersBody
+from logmq.wire.http.queues import (
+    CLEAR_OVERRIDE,
+    LIST_OVERRIDES,
+    OVERRIDE_LIMIT,
+    RESUME_KEY,
+    LimitNumbersBody,
+    skipped_warning,
+)
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CountedState, RetriedState
 from logmq.wire.jobs import JobId
 
 _STATES = {"retry": RetriedState, "cancel": CountedState}
 _UNSTARTED_STATES = frozenset({"ready", "delayed", "waiting"})
+
+_log = logger("logmq.jobs")
 
 
 class JobFilters(TypedDict, total=False):
@@ -220,6 +230,8 @@ class TaskAdmin:
             action, request = "cancel", calls.CANCEL_TASK(body)
         what = f"{action} jobs" if body.task is None else f"{action} the jobs of task {body.task}"
         changed = await self._admin.caller(what).call_at_most_once(request, has_progress=True)
+        if changed.skipped:
+            _log.warning(skipped_warning(changed.skipped))
         return changed.count
 
     def _filters(self, given: JobFilters) -> dict[str, Any]:

@@ -24,7 +24,7 @@ from logmq.model import Format, asks_for_compression, plain_compression_warning
 from logmq.values.arguments import check_count, check_settings, checked
 from logmq.wire.conditions import LastIs
 from logmq.wire.http.call import HttpRequest
-from logmq.wire.http.groups import DELETE_GROUP, DESCRIBE_GROUP, SET_OFFSETS, NewOffset, NewOffsets, OffsetAnswer
+from logmq.wire.http.groups import DELETE_GROUP, DESCRIBE_GROUP, SET_OFFSETS, NewOffsets, OffsetAnswer, OffsetChange
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
 from logmq.wire.http.records import KeyQuery, KeyRecordsQuery
 from logmq.wire.http.topics import (
@@ -189,7 +189,7 @@ class Admin:
         found = await positions.resolve(self._cluster, extent, position)
         if isinstance(position, Mapping):  # the other partitions stay where they are
             found = {index: offset for index, offset in found.items() if index in position}
-        offsets = NewOffsets([NewOffset(topic, index, offset) for index, offset in found.items()])
+        offsets = NewOffsets([OffsetChange(topic, index, offset) for index, offset in found.items()])
         await self.call(f"move group {group}", SET_OFFSETS(offsets, group=group))
 
     async def delete_group(self, name: str) -> None:

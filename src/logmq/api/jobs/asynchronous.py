@@ -322,15 +322,20 @@ class AsyncQueue[T]:
         """Hand out jobs again. This does nothing if the queue is not paused."""
         await self._admin().resume()
 
-    async def retry(self, *jobs: JobReference, fresh: bool = False, out_of_order: bool = False) -> int:
+    async def retry(
+        self, *jobs: JobReference, fresh: bool = False, out_of_order: bool = False, if_state: RetriedState | None = None
+    ) -> int:
         """Make these failed or delayed jobs ready now, for this group only, and return their number.
 
         Each is an id such as `"0-17"`, a uuid, a `JobInfo`, or the `Receipt` from `send`. A failed job starts again
         with its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
         Jobs resume at their bookmarks, unless `fresh` is true. An event that later events of its key have overtaken
         raises `JobOvertaken`, unless `out_of_order` is true.
+
+        If you have listed the jobs earlier, pass the state that you saw as `if_state`. A job that has left that state
+        meanwhile then raises `WrongJobState`.
         """
-        return await self._admin().change_jobs("retry", jobs, fresh=fresh, out_of_order=out_of_order)
+        return await self._admin().change_jobs("retry", jobs, fresh=fresh, out_of_order=out_of_order, if_state=if_state)
 
     async def retry_all(self, *states: RetriedState, fresh: bool = False, out_of_order: bool = False) -> int:
         """Make all failed jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
@@ -338,7 +343,7 @@ class AsyncQueue[T]:
             "retry", states or RETRIED_BY_DEFAULT, fresh=fresh, out_of_order=out_of_order
         )
 
-    async def cancel(self, *jobs: JobReference, running: bool = False) -> int:
+    async def cancel(self, *jobs: JobReference, running: bool = False, if_state: CountedState | None = None) -> int:
         """Drop these jobs, for this group only, and return their number.
 
         A running job raises `WrongJobState`, unless `running` is true. Its handler then sees `job.is_cancelled`, and
@@ -346,7 +351,7 @@ class AsyncQueue[T]:
 
         The arguments and errors are those of `retry`. This creates the queue if no worker has done so yet.
         """
-        return await self._admin().change_jobs("cancel", jobs, running)
+        return await self._admin().change_jobs("cancel", jobs, running, if_state=if_state)
 
     async def cancel_all(self, *states: DroppedState) -> int:
         """Drop all jobs in these states, by default `"ready"`, `"delayed"` and `"waiting"`, and return their number.

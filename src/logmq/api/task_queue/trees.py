@@ -10,7 +10,7 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from logmq.api.admin.queues import time_or_none
+from logmq.api.admin.queues import check_states, time_or_none
 from logmq.api.arguments.job_uuids import ROOT_RULE, JobOrUuid, uuid_of
 from logmq.api.arguments.values import Duration, wait_seconds
 from logmq.api.job_reports import JobInfo
@@ -25,7 +25,16 @@ from logmq.errors import UnknownGroup, UnknownJob
 from logmq.runtime.clock import monotonic
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.queues import JobCount
-from logmq.wire.http.trees import CANCEL_TREE, DESCRIBE_TREE, RETRY_TREE, TreeAnswer, TreeQuery, TreeState
+from logmq.wire.http.trees import (
+    CANCEL_TREE,
+    DESCRIBE_TREE,
+    RETRY_TREE,
+    CancellableState,
+    TreeAnswer,
+    TreeCancelQuery,
+    TreeQuery,
+    TreeState,
+)
 from logmq.wire.trees import member_in
 
 if TYPE_CHECKING:
@@ -164,8 +173,10 @@ class _TreeOfClient:
             elif found.has_ended or monotonic() >= deadline_s:
                 return found
 
-    async def _cancel(self, admin: Admin) -> TreeStatus:
-        cancel = partial(admin.call, f"cancel tree {self.root}", CANCEL_TREE(**self._path))
+    async def _cancel(self, admin: Admin, if_state: CancellableState | None) -> TreeStatus:
+        if if_state is not None:
+            check_states([if_state], CancellableState)
+        cancel = partial(admin.call, f"cancel tree {self.root}", CANCEL_TREE(TreeCancelQuery(if_state), **self._path))
         found = await self._unless_in_outbox(admin, cancel)
         if not isinstance(found, TreeAnswer):
             await self._root_job._leave_outbox(admin)
@@ -213,13 +224,15 @@ class Tree(_TreeOfClient):
         """
         return self._run(partial(self._wait, wait_s=self._checked_wait_s(timeout)))
 
-    def cancel(self) -> TreeStatus:
+    def cancel(self, *, if_state: CancellableState | None = None) -> TreeStatus:
         """Cancel the tree, and return its status at once. A tree that is done stays done.
 
         Its members are cancelled in the background, also running ones and those that arrive later. A root in an outbox
         first has to reach its queue, as for `TaskJob.cancel`.
+
+        With `if_state="running"`, a tree that has failed meanwhile raises `WrongJobState`, and can still be retried.
         """
-        return self._run(self._cancel)
+        return self._run(partial(self._cancel, if_state=if_state))
 
     def retry(self) -> int:
         """Retry all failed members, and then the jobs that have failed because they ran after the tree.
@@ -252,13 +265,15 @@ class AsyncTree(_TreeOfClient):
         return await self._wait(self._admin(), self._checked_wait_s(timeout))
 
     @must_be_awaited(lambda tree: f"tree {tree.root} was not cancelled, since the call was never awaited")
-    async def cancel(self) -> TreeStatus:
+    async def cancel(self, *, if_state: CancellableState | None = None) -> TreeStatus:
         """Cancel the tree, and return its status at once. A tree that is done stays done.
 
         Its members are cancelled in the background, also running ones and those that arrive later. A root in an outbox
         first has to reach its queue, as for `TaskJob.cancel`.
+
+        With `if_state="running"`, a tree that has failed meanwhile raises `WrongJobState`, and can still be retried.
         """
-        return await self._cancel(self._admin())
+        return await self._cancel(self._admin(), if_state)
 
     @must_be_awaited(lambda tree: f"tree {tree.root} was not retried, since the call was never awaited")
     async def retry(self) -> int:

@@ -1,5 +1,7 @@
 """What one topic holds as appends to another, with keys, headers and times.
 
+The records also keep their times in a target with `message.timestamp.type=LogAppendTime`.
+
 Batches that can stay as they are keep their bytes. The others, and the frames of plain topics, are taken apart:
 
     a part of a batch is wanted      some of its records were compacted away
@@ -51,7 +53,7 @@ class Conversion:
     choose: Choose | None
 
     def appends_of(self, chunk: Chunk, span: CopyRange, now_ms: int) -> Converted:
-        """The records of a chunk that are in the span. `now_ms` is for a target that dates records itself.
+        """The records of a chunk that are in the span. `now_ms` is for plain values whose time is unknown.
 
         Raises: MessageTooLarge, KeyMissing, ValuesOnly, MalformedRecord, CannotDecompress.
         """
@@ -60,9 +62,7 @@ class Conversion:
         for index, count, data in self._pieces(chunk, span, now_ms):
             found.setdefault(index, []).append(data)
             record_count += count
-        return Converted(
-            [self._append(index, b"".join(pieces), now_ms) for index, pieces in found.items()], record_count
-        )
+        return Converted([self._append(index, b"".join(pieces)) for index, pieces in found.items()], record_count)
 
     def _pieces(self, chunk: Chunk, span: CopyRange, now_ms: int) -> Iterator[tuple[int, int, bytes]]:
         """Batches or frames for the target: their partition, the number of their records, and their bytes."""
@@ -121,7 +121,7 @@ class Conversion:
                 ]
                 yield index, len(run), encode(numbered, compression)
 
-    def _append(self, index: int, data: bytes, now_ms: int) -> Append:
+    def _append(self, index: int, data: bytes) -> Append:
         partition = TopicPartition(self.target.name, index)
         if self.target.format is Format.PLAIN:
             starts, end = frames.walk(data)
@@ -129,8 +129,6 @@ class Conversion:
         found = list(batches.headers(data))
         starts = [position for position, _ in found]
         latest_ms = max([header.max_timestamp_ms for _, header in found])
-        if self.target.settings.stamps_records:
-            data, latest_ms = batches.with_append_time(data, starts, now_ms), now_ms
         *offsets, count = accumulate([header.record_count for _, header in found], initial=0)
         return Append(partition, data, starts, offsets, count, latest_ms)
 

@@ -26,6 +26,7 @@ from logmq.remote.group_position import GroupPosition
 from logmq.remote.reading import Batch, Messages, MessageSource, RawRecord
 from logmq.runtime.interrupts import run, run_until_terminated
 
+_EXPORT_FORMATS = ("json", "jsonl", "csv")
 _GARBAGE_THRESHOLD = 100_000
 """Messages form no reference cycles, and collecting garbage at the default threshold takes 25% of the CPU time."""
 
@@ -102,7 +103,8 @@ def consume(
 
     The default format is raw (each value and a newline), or on a terminal text, which escapes control characters. The
     output of --format json can be restored with `logmq produce --format json`. With --format jsonl, the fields of JSON
-    values become columns for pandas, Polars and DuckDB.
+    values become columns for pandas, Polars and DuckDB. If an open transaction hides messages for more than ten
+    seconds, an export as json, jsonl or csv fails instead of ending early.
     """
     if follow or group is not None:
         suggest_before_creating()
@@ -133,6 +135,8 @@ def consume(
         source = await MessageSource.open(server, target.topic, target.index, limit, retry_s, follows=follow)
         source = await source.with_detail(whole=rendering.whole, can_omit=rendering.can_omit, decodes=printer.decodes)
         _check_range(source, start, end)
+        if form in _EXPORT_FORMATS and not follow and group is None and count is None:
+            source = await source.past_transactions(end)
         source = await source.between(start, end)
         if form == "json" and not follow:
             source = await source.in_key_order()

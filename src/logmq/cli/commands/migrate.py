@@ -97,6 +97,13 @@ def to_local(cluster: str, objects: str | None, data_dir: Path, dry_run: bool) -
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be copied and what would not, and write nothing.")
 @click.option("--finish", is_flag=True, help="The last run: also copy the groups' offsets, and release the target.")
+@click.option(
+    "stopped_groups",
+    "--stopped-group",
+    metavar="GROUP",
+    multiple=True,
+    help="For --finish, confirm that a group whose members cannot be listed has stopped. Repeatable.",
+)
 @click.option("--force", is_flag=True, help="Finish even if Kafka is still being written to or consumed.")
 @click.pass_context
 def from_kafka(
@@ -113,6 +120,7 @@ def from_kafka(
     compression: str,
     dry_run: bool,
     finish: bool,
+    stopped_groups: tuple[str, ...],
     force: bool,
 ) -> None:
     """Copy a Kafka cluster, and keep every offset.
@@ -142,13 +150,22 @@ def from_kafka(
             look(surveyor, codec)
             asyncio.run(_check_empty(target))
         else:
-            _run_resumable(_copy_kafka(surveyor, target, codec, finish=finish, force=force))
+            copying = _copy_kafka(surveyor, target, codec, finish=finish, force=force, stopped_groups=stopped_groups)
+            _run_resumable(copying)
     except SourceUnreachable as error:
         click.echo(f"logmq: {visible_text(str(error))}", err=True)
         raise SystemExit(ExitCode.UNREACHABLE) from None
 
 
-async def _copy_kafka(surveyor: Surveyor, target: _Location, codec: Compression, *, finish: bool, force: bool) -> None:
+async def _copy_kafka(
+    surveyor: Surveyor,
+    target: _Location,
+    codec: Compression,
+    *,
+    finish: bool,
+    force: bool,
+    stopped_groups: tuple[str, ...],
+) -> None:
     from logmq.broker.migration.from_kafka.target import Target  # noqa: PLC0415
     from logmq.cli.copying.from_kafka import check_obstacles, run  # noqa: PLC0415
 
@@ -165,7 +182,7 @@ async def _copy_kafka(surveyor: Surveyor, target: _Location, codec: Compression,
         survey = await asyncio.to_thread(surveyor.survey, seen_groups, is_last=finish)
         check_obstacles(survey)
         filled = filled or await open_target()
-        await run(surveyor, survey, filled, codec, finish=finish, force=force)
+        await run(surveyor, survey, filled, codec, finish=finish, force=force, stopped_groups=stopped_groups)
 
 
 def _target_of(context: click.Context, data_dir: Path, cluster: str | None, objects: str | None) -> _Location:

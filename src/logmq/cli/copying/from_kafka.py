@@ -64,7 +64,14 @@ def look(surveyor: Surveyor, compression: Compression) -> None:
 
 
 async def run(
-    surveyor: Surveyor, survey: Survey, target: Target, compression: Compression, *, finish: bool, force: bool
+    surveyor: Surveyor,
+    survey: Survey,
+    target: Target,
+    compression: Compression,
+    *,
+    finish: bool,
+    force: bool,
+    stopped_groups: Sequence[str],
 ) -> None:
     """Carry out one run and print its report. Raises: MigrationRefused, and the errors of the target."""
     omissions = await asyncio.to_thread(surveyor.omissions, survey)
@@ -74,7 +81,7 @@ async def run(
         with ProgressLine("copying", offset_count, unit="records") as shown:
             await migration.copy(shown.advance)
         if finish:
-            await migration.finish(force=force)
+            await migration.finish(force=force, stopped_groups=stopped_groups)
         else:
             await migration.check()
     except BaseException:

@@ -54,6 +54,7 @@ from logmq.wire.http.queues import (
     JobsToCancel,
     JobsToRetry,
     QueueAnswer,
+    skipped_warning,
 )
 from logmq.wire.http.records import RecordAnswer, bytes_of
 from logmq.wire.http.tasks import short_name_problem
@@ -74,6 +75,7 @@ CANCELLED_CODE = 5
 UNFINISHED_CODE = 124  # as for timeout(1)
 
 group_argument = argument("name", type=NameOf("group"), metavar="GROUP", help="The group's name.")
+_IF_STATE_HELP = "Change nothing unless all these jobs are still in this state."
 fresh_option = click.option(
     "--fresh", is_flag=True, help="Drop their bookmarks, so that they start from the beginning."
 )
@@ -445,6 +447,7 @@ def one_line(text: str, size_max: int) -> str:
 @topic_argument
 @_ids_argument
 @click.option("states", "--all", type=state_choice(RetriedState), multiple=True, help="Retry all jobs in this state.")
+@click.option("--if-state", type=state_choice(RetriedState), help=_IF_STATE_HELP)
 @fresh_option
 @out_of_order_option
 @server_option
@@ -453,6 +456,7 @@ def retry(
     topic: str,
     ids: tuple[str, ...],
     states: tuple[RetriedState, ...],
+    if_state: RetriedState | None,
     fresh: bool,
     out_of_order: bool,
     server: Address,
@@ -462,15 +466,19 @@ def retry(
     A failed job starts again with its first attempt. Other groups are not affected. If the jobs cannot start at once,
     the command says why.
     """
-    chosen = JobsToRetry(*_selection(ids, states), fresh=fresh, out_of_order=out_of_order)
+    chosen = JobsToRetry(*_selection(ids, states, if_state), fresh=fresh, out_of_order=out_of_order, if_state=if_state)
     topic = topic_of(server, name, topic)
     sample = [JobRef(topic, id) for id in ids[:SAMPLE_SIZE]] or sample_of_queue(server, name, topic, states)
-    count = call(server, RETRY_JOBS(chosen, group=name, topic=topic)).count
-    report_retry(server, name, count, sample)
+    retried = call(server, RETRY_JOBS(chosen, group=name, topic=topic))
+    report_retry(server, name, retried.count, sample, skipped_count=retried.skipped)
 
 
-def report_retry(server: Address, group: str, count: int, sample: Sequence[JobRef]) -> None:
+def report_retry(server: Address, group: str, count: int, sample: Sequence[JobRef], *, skipped_count: int) -> None:
     """Say how many jobs were retried, and what happens to them next, judging by the jobs of `sample`."""
+    if skipped_count:  # the sample may have the skipped jobs
+        click.echo(f"{counted_jobs(count)} retried; {skipped_warning(skipped_count)}", err=True)
+        return
+
     prospects = [found for job in sample if count and (found := prospect_of(server, group, job))]
     are_ready = all(one.is_ready for one in prospects)
     click.echo(f"{counted_jobs(count)} {'made ready' if are_ready else 'retried'}", err=True)
@@ -494,16 +502,24 @@ def report_retry(server: Address, group: str, count: int, sample: Sequence[JobRe
     help="Cancel all jobs in this state; can be repeated.",
 )
 @click.option("--running", is_flag=True, help="Cancel these jobs even if they are running.")
+@click.option("--if-state", type=state_choice(CountedState), help=_IF_STATE_HELP)
 @yes_option
 @server_option
 def cancel(
-    name: str, topic: str, ids: tuple[str, ...], states: tuple[str, ...], running: bool, yes: bool, server: Address
+    name: str,
+    topic: str,
+    ids: tuple[str, ...],
+    states: tuple[str, ...],
+    running: bool,
+    if_state: CountedState | None,
+    yes: bool,
+    server: Address,
 ) -> None:
     """Drop jobs, or stop running ones.
 
     Their messages stay in the topic, and other groups are not affected.
     """
-    chosen = JobsToCancel(*_selection(ids, states), running=running)
+    chosen = JobsToCancel(*_selection(ids, states, if_state), running=running, if_state=if_state)
     if running and states:
         raise click.UsageError("--running needs the ids of jobs, and cannot be used with --all")
     suggest_before_creating()
@@ -515,10 +531,14 @@ def cancel(
     click.echo(f"{counted_jobs(count)} cancelled", err=True)
 
 
-def _selection(ids: Sequence[str], states: Sequence[str]) -> tuple[list[str] | None, list[Any] | None]:
+def _selection(
+    ids: Sequence[str], states: Sequence[str], if_state: str | None
+) -> tuple[list[str] | None, list[Any] | None]:
     """The `ids` and `states` of a request, of which exactly one is given. Raises: UsageError."""
     if bool(ids) == bool(states):
         raise click.UsageError("name either some jobs, such as 0-17, or all in a state, such as --all failed")
+    if states and if_state is not None:
+        raise click.UsageError("--if-state needs the ids of jobs, and cannot be used with --all")
     return list(ids) or None, list(states) or None
 
 

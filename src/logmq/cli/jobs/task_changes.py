@@ -45,6 +45,7 @@ class _Changed(NamedTuple):
 
     job_count: int
     sample: Sequence[JobRef] = ()
+    skipped_count: int = 0
 
 
 _target_argument = argument(
@@ -67,8 +68,9 @@ def _listed(states: Sequence[str]) -> str:
 
 
 def _states_option[F: Callable[..., Any]](accepted: object, default: Sequence[str]) -> Callable[[F], F]:
-    help = f"The state of the task's jobs; {_listed(default)} by default."
-    return click.option("states", "--state", type=state_choice(accepted), multiple=True, help=f"{help} Repeatable.")
+    help = f"The state of the task's jobs; {_listed(default)} by default. Repeatable."
+    help += " A single job is changed only if it is still in this state."
+    return click.option("states", "--state", type=state_choice(accepted), multiple=True, help=help)
 
 
 @click.command()
@@ -94,8 +96,8 @@ def retry(server: Address, yes: bool, fresh: bool, out_of_order: bool, **options
         return
 
     count = changed.job_count
-    group_queues.report_retry(server, change.group, count, changed.sample)
-    if not count:
+    group_queues.report_retry(server, change.group, count, changed.sample, skipped_count=changed.skipped_count)
+    if not count and not changed.skipped_count:
         suggest_or_name_others(server, change.group)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
@@ -183,12 +185,13 @@ def _change(server: Address, change: _Change, yes: bool) -> _Changed | None:
 def _change_many(server: Address, change: _Change) -> _Changed:
     sample = sample_of_search(server, change) if isinstance(change, calls.TaskToRetry) else []
     try:
-        return _Changed(_send(server, change).count, sample)
+        changed = _send(server, change)
     except KeyboardInterrupt:
         verb = "retries" if isinstance(change, calls.TaskToRetry) else "cancels"
         outcomes = f"if the broker was still finding the jobs, it {verb} none; otherwise it still {verb} all of them"
         click.echo(f"interrupted: {outcomes}", err=True)
         raise
+    return _Changed(changed.count, sample, changed.skipped)
 
 
 def _confirm(change: _Change, count: int) -> None:
@@ -239,17 +242,19 @@ async def _follow(link: HttpLink, change: _Change) -> calls.ChangedJobs:
 
 
 def _change_one(server: Address, change: _Change, job: str) -> _Changed:
-    if change.states:
-        raise click.UsageError("--state selects among the jobs of a task; leave it out for a single job")
+    if len(change.states or ()) > 1:
+        raise click.UsageError("--state can be given only once for a single job")
     if change.dry_run or change.filters().keys() != {"task"}:
         raise click.UsageError("filters and --dry-run select among many jobs; leave them out for a single job")
-    if isinstance(change, calls.TaskToCancel) and (row := task_outboxes.refused_job(server, change.group, job)):
+    may_be_in_outbox = isinstance(change, calls.TaskToCancel) and not change.states
+    if may_be_in_outbox and (row := task_outboxes.refused_job(server, change.group, job)):
         return _Changed(task_outboxes.cancel(server, change.group, [row]))
 
     topic, id = locate_job(server, change.group, change.queue, job)
+    if_state: Any = change.states[0] if change.states else None
     if isinstance(change, calls.TaskToRetry):
-        chosen = JobsToRetry([id], fresh=change.fresh, out_of_order=change.out_of_order)
+        chosen = JobsToRetry([id], fresh=change.fresh, out_of_order=change.out_of_order, if_state=if_state)
         request = RETRY_JOBS(chosen, group=change.group, topic=topic)
     else:
-        request = CANCEL_JOBS(JobsToCancel([id], running=True), group=change.group, topic=topic)
+        request = CANCEL_JOBS(JobsToCancel([id], running=True, if_state=if_state), group=change.group, topic=topic)
     return _Changed(call(server, request).count, [JobRef(topic, id)])

@@ -6,7 +6,7 @@ from math import inf
 import click
 
 from logmq.cli.jobs import group_queues
-from logmq.cli.jobs.group_queues import counted_jobs
+from logmq.cli.jobs.group_queues import counted_jobs, state_choice
 from logmq.cli.jobs.task_applications import application_option
 from logmq.cli.jobs.task_failures import suggest
 from logmq.cli.options.broker import server_option
@@ -18,7 +18,15 @@ from logmq.remote.calls import call
 from logmq.runtime.clock import monotonic
 from logmq.values.escaping import visible_line
 from logmq.wire.http.tasks import ApplicationQuery
-from logmq.wire.http.trees import CANCEL_TREE, DESCRIBE_TREE, RETRY_TREE, TreeAnswer, TreeQuery
+from logmq.wire.http.trees import (
+    CANCEL_TREE,
+    DESCRIBE_TREE,
+    RETRY_TREE,
+    CancellableState,
+    TreeAnswer,
+    TreeCancelQuery,
+    TreeQuery,
+)
 
 _POLL_S = 10.0
 _HEADERS = ("STATE", "TOTAL", "PENDING", "RUNNING", "DONE", "FAILED", "CANCELLED", "EXPIRED")
@@ -28,6 +36,9 @@ _EXIT_CODES = {"done": 0, "failed": group_queues.FAILED_CODE, "cancelled": group
 @click.command()
 @argument("root", metavar="UUID", help="The uuid of the tree's root.")
 @click.option("--cancel", is_flag=True, help="Cancel all its members, also running and later ones.")
+@click.option(
+    "--if-state", type=state_choice(CancellableState), help="With --cancel, refuse a tree that has left this state."
+)
 @click.option("--retry", is_flag=True, help="Retry its failed members, and a last step that has failed with them.")
 @click.option("--wait", is_flag=True, help="Wait until it has ended. The exit codes are those of `logmq task wait`.")
 @group_queues.wait_timeout_option
@@ -38,6 +49,7 @@ def tree(
     *,
     root: str,
     cancel: bool,
+    if_state: CancellableState | None,
     retry: bool,
     wait: bool,
     timeout_ms: int | None,
@@ -52,10 +64,12 @@ def tree(
     """
     if cancel and retry:
         raise click.UsageError("pass --cancel or --retry, not both")
+    if if_state is not None and not cancel:
+        raise click.UsageError("--if-state needs --cancel")
     if timeout_ms is not None and not wait:
         raise click.UsageError("--timeout needs --wait")
 
-    if cancel and call(server, CANCEL_TREE(group=group, root=root)).state == "done":
+    if cancel and call(server, CANCEL_TREE(TreeCancelQuery(if_state), group=group, root=root)).state == "done":
         click.echo("the tree is done, so nothing was cancelled", err=True)
     if retry:
         click.echo(f"retried {counted_jobs(call(server, RETRY_TREE(group=group, root=root)).count)}", err=True)

@@ -15,6 +15,7 @@ from starlette.responses import Response
 
 from logmq import errors
 from logmq.wire.http import registry
+from logmq.wire.http.open_transactions import TRANSACTION_OPEN
 from logmq.wire.http.problems import Problem, RefusedReceipt
 from logmq.wire.protocol import MISMATCH_CODE
 
@@ -60,6 +61,18 @@ class NoRecord(RequestProblem):
     """The partition has no record at exactly this offset."""
 
     status, code = 404, "NO_RECORD"
+
+
+class TransactionOpen(RequestProblem):
+    """An open transaction hides some of the records that the request is to copy or to delete."""
+
+    status, code = 409, TRANSACTION_OPEN
+
+
+class PreviewOutdated(RequestProblem):
+    """A group has left the offsets from which a request was to move it."""
+
+    status, code = 409, "PREVIEW_OUTDATED"
 
 
 class BodyTooLarge(RequestProblem):

@@ -128,7 +128,7 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute(topic_calls.DELETE_TOPIC, topics.drop_topic, "Delete a topic and its records", "Topics",
         rights=needs("delete topic"), action="topic.delete", status=204, problems=(403, 404)),
     ApiRoute(topic_calls.EMPTY_TOPIC, topics.empty_topic, "Delete a topic's records", "Topics",
-        rights=needs("delete topic"), action="records.delete", status=204, problems=(403, 404)),
+        rights=needs("delete topic"), action="records.delete", status=204, problems=(403, 404, 409)),
     ApiRoute(topic_calls.COPY_TOPIC, copies.copy_topic, "Copy a topic, with progress", "Topics",
         rights=needs("read topic", remark="write topic for the target; for a new one also create topic,"
         " and describe_configs topic for the source"), action="topic.copy", answer_types=("application/json", EVENTS),
@@ -234,7 +234,8 @@ API_ROUTES: Sequence[ApiRoute] = (
     ApiRoute(tree_calls.DESCRIBE_TREE, trees.describe_tree, "Get the state of a tree of jobs", "Tasks",
         rights=needs("describe group", remark=_TREE_TOPICS), problems=(403, 404)),
     ApiRoute(tree_calls.CANCEL_TREE, trees.cancel_tree, "Cancel a tree of jobs", "Tasks",
-        rights=needs("read group", remark=_TREE_TOPICS), action="tree.cancel", body_types=(), problems=(403, 404)),
+        rights=needs("read group", remark=_TREE_TOPICS), action="tree.cancel", body_types=(),
+        problems=(403, 404, 409)),
     ApiRoute(tree_calls.RETRY_TREE, trees.retry_tree, "Retry the failed members of a tree", "Tasks",
         rights=needs("read group", remark=_TREE_TOPICS), action="tree.retry", body_types=(), problems=(403, 404, 409)),
     ApiRoute(outbox_calls.LIST_OUTBOXES, outboxes.list_outboxes, "List outboxes with their backlogs", "Tasks",

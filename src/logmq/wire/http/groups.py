@@ -144,10 +144,16 @@ class NewOffset(Struct, frozen=True, forbid_unknown_fields=True):
     offset: Offset
 
 
+class OffsetChange(NewOffset, frozen=True, forbid_unknown_fields=True, rename={"origin": "from"}):
+    """A new offset. With `from`, as the dry run of a reset has returned it, the group must still be at that offset."""
+
+    origin: Offset | UnsetType | None = UNSET
+
+
 class NewOffsets(Struct, frozen=True, forbid_unknown_fields=True):
     """Offsets to set; those of other partitions stay."""
 
-    offsets: Annotated[list[NewOffset], Meta(min_length=1, max_length=HTTP_GROUP_OFFSETS_MAX)]
+    offsets: Annotated[list[OffsetChange], Meta(min_length=1, max_length=HTTP_GROUP_OFFSETS_MAX)]
 
 
 class Reset(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

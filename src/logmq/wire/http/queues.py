@@ -336,6 +336,7 @@ class OverrideList(Struct, frozen=True):
 
 
 JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
+_IF_STATE = Meta(description="with `ids`: the state in which they were seen; if one is in another, none is changed")
 
 
 class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -347,6 +348,7 @@ class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     out_of_order: Annotated[bool, Meta(description="also retry events that later ones of their key have overtaken")] = (
         False
     )
+    if_state: Annotated[RetriedState, _IF_STATE] | None = None
 
 
 class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -355,12 +357,21 @@ class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     ids: JobIds | None = None
     states: Annotated[list[DroppedState], Meta(min_length=1)] | None = None
     running: bool = False
+    if_state: Annotated[CountedState, _IF_STATE] | None = None
 
 
-class JobCount(Struct, frozen=True):
-    """The number of jobs that were changed."""
+class JobCount(Struct, frozen=True, omit_defaults=True):
+    """The number of jobs that were changed. A retry has `skipped` so many members of cancelled trees."""
 
     count: int
+    skipped: int = 0
+
+
+def skipped_warning(count: int) -> str:
+    """What to tell the user of a retry that has skipped so many jobs."""
+    if count == 1:
+        return "1 job was not retried, since its tree was cancelled"
+    return f"{count:,} jobs were not retried, since their trees were cancelled"
 
 
 class NewJob(Struct, frozen=True):

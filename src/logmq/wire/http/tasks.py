@@ -196,7 +196,7 @@ class WorkerList(Struct, frozen=True):
 
 
 class JobSearchQuery(ApplicationQuery, frozen=True):
-    """Which jobs to find. The times apply to `time_ms`."""
+    """Which jobs to find. The times concern the end of a job, such as its failure, or else when it was enqueued."""
 
     task: Annotated[str | None, Meta(description="only the jobs of the task with this full name")] = None
     state: Annotated[FoundState | None, Meta(description="only the jobs in this state")] = None
@@ -380,6 +380,7 @@ class TaskToCancel(JobChange, frozen=True):
 class ChangedJobs(Struct, frozen=True, omit_defaults=True):
     """The number of jobs that were changed. For a dry run, the number that would be, and the `preview`.
 
+    A retry has `skipped` so many members of cancelled trees, which its dry run counts like other jobs.
     A dry run with `also_count` has `by_state`: the number of matches in each state that has any.
 
     With `Accept: text/event-stream`, events named `progress` come first. They have the jobs `found` so far, and
@@ -391,6 +392,7 @@ class ChangedJobs(Struct, frozen=True, omit_defaults=True):
     by_state: dict[str, int] | None = None
     found: int | None = None
     is_finding: bool = False
+    skipped: int = 0
 
 
 def queue_name(group: str, topic: str) -> str:

@@ -31,7 +31,7 @@ class EmptyingQuery(Query, frozen=True):
             str,
             Meta(
                 pattern=r"^[0-9]{1,9}:[0-9]{1,19}(,[0-9]{1,9}:[0-9]{1,19})*$",
-                description="partitions with their `last_stable_offset`, as in `0:17,1:4`; all other records stay",
+                description="partitions with their `log_end_offset`, as in `0:17,1:4`; all other records stay",
             ),
         ]
         | None

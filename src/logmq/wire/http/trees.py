@@ -9,6 +9,7 @@ from logmq.wire.http.call import Call, Query
 from logmq.wire.http.queues import JobCount
 
 TreeState = Literal["running", "cancelling", "done", "failed", "cancelled"]
+CancellableState = Literal["running", "failed"]
 
 _PATH = "/groups/{group}/trees/{root}"
 
@@ -19,6 +20,15 @@ class TreeQuery(Query, frozen=True):
     timeout_ms: Annotated[
         int, Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait until the tree has ended")
     ] = 0
+
+
+class TreeCancelQuery(Query, frozen=True):
+    """A condition for cancelling a tree. It does not matter for a tree that is done, or cancelled already."""
+
+    if_state: (
+        Annotated[CancellableState, Meta(description="the state in which it was seen; a tree in another is refused")]
+        | None
+    ) = None
 
 
 class TreeAnswer(Struct, frozen=True):
@@ -61,5 +71,5 @@ class TreeAnswer(Struct, frozen=True):
 
 
 DESCRIBE_TREE = Call("GET", _PATH, query=TreeQuery, answer=TreeAnswer)
-CANCEL_TREE = Call("POST", f"{_PATH}/cancel", answer=TreeAnswer)
+CANCEL_TREE = Call("POST", f"{_PATH}/cancel", query=TreeCancelQuery, answer=TreeAnswer)
 RETRY_TREE = Call("POST", f"{_PATH}/retry", answer=JobCount)

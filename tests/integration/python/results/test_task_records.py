@@ -225,11 +225,10 @@ def test_the_shell_takes_the_id_and_the_queue_of_a_job_that_has_no_uuid(broker, 
     assert output_of("cancel", "0-1", "--queue=default") == "1 job cancelled\n"
 
 
-def test_the_shell_refuses_a_state_for_a_single_job(broker, mails):
-    """Otherwise `--state ready` would look like a condition, and the job would be cancelled in any state."""
+def test_the_shell_refuses_a_single_job_in_another_state(broker, mails):
     delayed = mails[2]
-    assert command("task", "cancel", delayed.uuid, "--state=ready", "--server", broker.address) == 2
-    assert command("task", "retry", delayed.uuid, "--state=failed", "--server", broker.address) == 2
+    assert command("task", "cancel", delayed.uuid, "--state=ready", "--server", broker.address) == 1
+    assert command("task", "retry", delayed.uuid, "--state=failed", "--server", broker.address) == 1
     assert delayed.status().state == "delayed"
 
 

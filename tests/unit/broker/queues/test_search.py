@@ -124,6 +124,26 @@ async def test_a_range_of_time_finds_a_job_that_has_died_in_it_but_was_enqueued_
     assert sorted(await found(rig, 1, since_ms=since_ms)) == dead
 
 
+@pytest.mark.parametrize("keeps_records", [True, False])
+@on_one_broker
+async def test_both_ends_of_a_range_concern_the_time_of_a_failure(rig: Rig, keeps_records: bool) -> None:
+    await set_up(rig)
+    await rig.configure(queue_job_records=keeps_records)
+    await enqueue(rig, "early", "late", "ready")
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+    await asyncio.sleep(60)
+    between_ms = rig.clock.now_ms()
+    await asyncio.sleep(60)
+    await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
+
+    assert await found(rig, until_ms=between_ms) == [("ready", "ready"), ("early", "failed")]
+    assert await found(rig, since_ms=between_ms) == [("late", "failed")]
+    await rig.restart()
+    wanted = JobSelection(states=["failed"], until_ms=between_ms)
+    assert await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, is_retry=False) == 1
+    assert await found(rig, states=["failed"]) == [("late", "failed")]
+
+
 @on_one_broker
 async def test_a_uuid_without_hyphens_finds_its_job(rig: Rig) -> None:
     """That is how SQLite and MySQL store one, and how `uuid4().hex` makes the id of a Celery task."""

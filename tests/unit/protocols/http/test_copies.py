@@ -227,3 +227,18 @@ async def test_copies_the_last_n_records_for_a_large_n(http: HttpStage) -> None:
     for _ in range(3):
         await http.post("t", {"records": [{"value": "x"}] * 4000})
     assert (await copy(http, "t", "u", **{"from": "-11000"}))[-1][1]["copied_records"] == 11_000
+
+
+@pytest.mark.parametrize("wanted", [{}, {"partitions": 2}, {"from": 1}, {"append": True}], ids=str)
+async def test_copy_keeps_the_times_that_the_broker_has_set(http: HttpStage, wanted: dict[str, Any]) -> None:
+    """The target still sets the times of new records."""
+    settings = {"message.timestamp.type": "LogAppendTime"}
+    for name in ["t", "u"] if "append" in wanted else ["t"]:
+        await http.client.post("/topics", json={"name": name, "settings": settings})
+    await http.post("t", {"records": [{"value": "old"}, {"value": "old"}]})
+    http.clock.ms += 60_000
+
+    assert (await copy(http, "t", "u", **wanted))[-1][0] == "end"
+    await http.post("u", {"value": "new", "partition": 0, "timestamp_ms": NOW_MS})
+    times = {(value, int(time_ms)) for time_ms, _, value, _ in await contents(http, "u")}
+    assert times == {("old", NOW_MS), ("new", NOW_MS + 60_000)}

@@ -9,6 +9,7 @@ from websockets.frames import Frame, Opcode
 from websockets.streams import StreamReader
 
 from logmq.protocols.http.live.events import SERVER_SENT_EVENTS, SOCKET_MESSAGES, problem_message
+from logmq.protocols.http.live.positions import Origin
 from logmq.protocols.http.problems import InvalidInput, problem_of
 from logmq.protocols.http.records.stored_records import answer_of
 from logmq.records.records import BatchRecord
@@ -60,8 +61,8 @@ def test_first_event_only_sets_the_id() -> None:
     assert events_of(begin) == []
     assert b"\nid: 41\n" in begin
     assert events_of(begin + unchunked(SERVER_SENT_EVENTS.problem(problem_of(InvalidInput("x")))))[0].id == "41"
-    assert unchunked(SERVER_SENT_EVENTS.begin("41", 7)) == begin + b"id: 41@7\n\n"
-    assert unchunked(SERVER_SENT_EVENTS.begin("41", 0)) == begin + b"id: 41@0\n\n"
+    assert unchunked(SERVER_SENT_EVENTS.begin("41", Origin(7, 1799))) == begin + b"id: 41@7-1799\n\n"
+    assert unchunked(SERVER_SENT_EVENTS.begin("41", Origin(0))) == begin + b"id: 41@0\n\n"
 
 
 def test_other_events_have_names() -> None:

@@ -29,17 +29,28 @@ export function tailFeed({ topic, partition }: Scope): Feed {
   let arrived: StreamRecord[] = [];
   let state: "on" | "paused" | "waiting" = "waiting";
 
+  const report = ({ code, detail }: { code: string; detail: string }) => {
+    warn(detail);
+    if (code !== "TOPIC_MADE_ANEW") return;
+    // The messages so far are those of the deleted topic.
+    arrived = [];
+    records.value = [];
+  };
+
   const take = (events: ServerEvent[], lastEventId: string | null) => {
     state = "on";
     let skipped = 0;
-    const before = arrived.length;
+    let shown = 0;
     for (const event of events) {
       if (event.event === "skipped") skipped += (JSON.parse(event.data) as { count: number }).count;
-      else if (event.event === "message") arrived.push(withoutRepetition(JSON.parse(event.data)));
-      else if (event.event === "problem") warn((JSON.parse(event.data) as { detail: string }).detail);
+      else if (event.event === "problem") report(JSON.parse(event.data));
+      else if (event.event === "message") {
+        arrived.push(withoutRepetition(JSON.parse(event.data)));
+        shown += 1;
+      }
     }
     position = lastEventId ?? position;
-    rates.add(Date.now(), arrived.length - before, skipped);
+    rates.add(Date.now(), shown, skipped);
   };
 
   const connect = async () => {

@@ -89,6 +89,16 @@ class SourceGroup:
     """Other groups do not tell librdkafka about their members. Only those of Kafka Streams have offsets."""
 
 
+class GroupNames(NamedTuple):
+    """The groups that Kafka lists."""
+
+    consumer_groups: list[str]
+    other_groups: list[str]
+    """The groups for shares, Kafka Streams, Kafka Connect's workers and the like."""
+    undescribed_groups: list[str]
+    """The other groups of which librdkafka learns only the names: share groups, and those of Kafka Streams."""
+
+
 class Admin:
     """One admin client. Its calls block, and raise MigrationRefused. It may crash its process: see source.py."""
 
@@ -217,8 +227,8 @@ class Admin:
 
     # -- groups --------------------------------------------------------------------------------------------------------
 
-    def group_names(self) -> tuple[list[str], list[str]]:
-        """The consumer groups, and all other groups: those for shares, Kafka Streams, and Kafka Connect's workers."""
+    def group_names(self) -> GroupNames:
+        """The names of all groups, by their kinds."""
         with self._asking("list the groups"):
             listed = self._admin.list_consumer_groups(request_timeout=_TIMEOUT_S).result()
             if listed.errors:
@@ -227,8 +237,10 @@ class Admin:
 
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", DeprecationWarning)  # no other call lists the groups of other types
-                every_group = {group.id for group in self._admin.list_groups(timeout=_TIMEOUT_S)}
-        return sorted(consumer_groups), sorted(every_group - consumer_groups)
+                protocols = {group.id: group.protocol_type for group in self._admin.list_groups(timeout=_TIMEOUT_S)}
+
+        other_groups = sorted(protocols.keys() - consumer_groups)
+        return GroupNames(sorted(consumer_groups), other_groups, [name for name in other_groups if not protocols[name]])
 
     def groups(self, consumer_groups: Sequence[str], other_groups: Sequence[str]) -> list[SourceGroup]:
         """The committed offsets and the members of groups. A group that does not exist has neither."""

@@ -6,7 +6,7 @@ more than the last complete run has checked.
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing
 
@@ -20,7 +20,7 @@ from logmq.broker.migration.from_kafka.expiry import expiring_backlogs
 from logmq.broker.migration.from_kafka.growths import mark_growths
 from logmq.broker.migration.from_kafka.ledger import Entry, Ledger
 from logmq.broker.migration.from_kafka.reading import Wanted, read
-from logmq.broker.migration.from_kafka.survey import Survey, Surveyor, activity, lag_of, open_transactions
+from logmq.broker.migration.from_kafka.survey import Survey, Surveyor, activity, open_transactions, unconfirmed_groups
 from logmq.broker.migration.from_kafka.tails import Tail, changed_tails
 from logmq.broker.migration.from_kafka.target import Target
 from logmq.errors import MigrationRefused
@@ -29,8 +29,6 @@ from logmq.records.batches import Compression
 
 QUIET_MS = 5_000
 """For how long the last run watches the source at least. By default, consumers commit at this interval."""
-_STREAMS_QUIET_FACTOR = 7
-"""A group with `group.protocol=streams` shows only by its commits that it runs, and commits every 30 s by default."""
 _IN_USE = (
     "Kafka is still in use. Stop its producers and consumers, and run the command again; or add --force, and lose what"
     " they do from now on"
@@ -250,19 +248,19 @@ class KafkaMigration:
         expiring = await expiring_backlogs(self.survey, self._target)
         self._passing_notes += [*doubts, *open_transactions(self.survey), *expiring]
 
-    async def finish(self, *, force: bool, quiet_ms: int = QUIET_MS) -> None:
+    async def finish(self, *, force: bool, stopped_groups: Collection[str] = (), quiet_ms: int = QUIET_MS) -> None:
         """End the last run: store the committed offsets, and release the store.
 
+        A group whose members cannot be listed counts as running, unless it is among `stopped_groups`.
         Raises: MigrationRefused: the source is in use, or the copy may be incomplete, and there is no `force`.
         """
         if not force:
-            if any(not group.is_consumer_group and lag_of(self.survey, group) for group in self.survey.groups):
-                quiet_ms *= _STREAMS_QUIET_FACTOR
             elapsed_ms = self._surveyor.clock.now_ms() - self.survey.time_ms
             await asyncio.sleep(min(quiet_ms, quiet_ms - elapsed_ms) / 1000)
         later, doubts = await self._compare(is_last=True)
 
         objections = [*doubts, *open_transactions(later), *activity(self.survey, later)]
+        objections += unconfirmed_groups(later, stopped_groups)
         if objections and not force:
             raise _refusal(_IN_USE, objections)
         expiring = await expiring_backlogs(self.survey, self._target)

@@ -26,6 +26,8 @@ class Snapshot:
     topics: Mapping[str, SourceTopic]
     settings: Mapping[str, Mapping[str, SourceSetting]]
     groups: Sequence[SourceGroup]
+    undescribed_groups: Sequence[str]
+    """The chosen groups of which Kafka tells only the names."""
     has_had_consumers: bool
     """Whether Kafka is known to have its topic for committed offsets. Reading records makes Kafka create that topic:
     each consumer of librdkafka looks for a coordinator, even if it joins no group."""
@@ -44,7 +46,7 @@ def take_snapshot(admin: Admin, *, topics: Selection, groups: Selection, require
             "start the broker that is down, or name each group with --group",
         )
 
-    consumer_groups, other_groups = admin.group_names()
+    consumer_groups, other_groups, undescribed_groups = admin.group_names()
     listed = [*consumer_groups, *other_groups]
     unlisted = sorted({*groups.names, *(required or ())}.difference(listed))
 
@@ -62,5 +64,6 @@ def take_snapshot(admin: Admin, *, topics: Selection, groups: Selection, require
         topics=found_topics,
         settings=admin.topic_settings(found_topics),
         groups=found_groups,
+        undescribed_groups=chosen(undescribed_groups),
         has_had_consumers=OFFSETS_TOPIC in leaderless or bool(listed),  # a user may see groups, but not that topic
     )

@@ -30,6 +30,8 @@ class Survey:
     """The topics and groups that were not chosen."""
     groups_without_offsets: Sequence[str] = ()
     """The chosen groups that are no consumer groups and have no offsets."""
+    undescribed_groups: Sequence[str] = ()
+    """The chosen groups without offsets of which Kafka tells only the names, such as share groups."""
     gone_groups: Sequence[str] = ()
     """The groups that an earlier run has seen, and for which their coordinators have no offsets."""
     has_nameless_group: bool = False
@@ -65,6 +67,7 @@ class Surveyor:
             other_topics=[name for name in found.topic_names if name not in found.topics],
             other_groups=sorted(name for name in found.group_names if not self._groups.has(name)),
             groups_without_offsets=[group.name for group in without_offsets if not group.is_consumer_group],
+            undescribed_groups=[name for name in found.undescribed_groups if name not in with_offsets],
             gone_groups=[group.name for group in without_offsets if group.name in (required or ())],
             has_nameless_group="" in found.group_names and self._groups.has(""),
             has_had_consumers=found.has_had_consumers,
@@ -181,7 +184,8 @@ def cautions(survey: Survey) -> Iterator[str]:
         if not group.is_consumer_group:
             yield (
                 f"group {group.name} uses group.protocol=streams, and Kafka does not tell this command whether it runs:"
-                " stop its application before the last run, and give it group.protocol=classic for LogMQ"
+                " stop its application before the last run, confirm that with --stopped-group, and give the application"
+                " group.protocol=classic for LogMQ"
             )
 
 
@@ -224,6 +228,16 @@ def activity(before: Survey, after: Survey) -> Iterator[str]:
             yield f"group {group.name} still has members"
         elif group.commits != earlier_commits.get(group.name):
             yield f"group {group.name} is still committing offsets"
+
+
+def unconfirmed_groups(survey: Survey, stopped_groups: Collection[str]) -> Iterator[str]:
+    """A line for each group whose members cannot be listed, unless the user has said that it has stopped."""
+    with_offsets = [group.name for group in survey.groups if not group.is_consumer_group]
+    for name in sorted({*with_offsets, *survey.undescribed_groups}.difference(stopped_groups)):
+        yield (
+            f"group {name} may be running, since Kafka does not tell this command its members; if its application has"
+            f" stopped, add --stopped-group {name}"
+        )
 
 
 def _ends(topic: SourceTopic) -> list[tuple[int, int]]:

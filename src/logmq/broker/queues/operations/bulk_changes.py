@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.steps import JOBS_PER_STEP
+from logmq.broker.queues.operations.changes import ChangeCounts
 from logmq.broker.queues.operations.local_queues import existing_queues
 from logmq.broker.queues.operations.matches import LastMatches, Matches
 from logmq.broker.queues.operations.search import JobSearch
@@ -25,6 +26,7 @@ from logmq.broker.queues.operations.search_cursors import parts_of
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, Failed, Requeued
 from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.tools.cancelled_members import CancelledMembers
 from logmq.broker.queues.tools.changing import JobChoice
 from logmq.broker.queues.tools.chosen_jobs import changeable_states
 from logmq.broker.queues.tools.selection import JobSelection
@@ -73,6 +75,8 @@ class ChangeProgress:
 
     found_count: int = 0
     changed_count: int = 0
+    skipped_count: int = 0
+    """The members of cancelled trees, which a retry leaves as they are."""
     is_finding: bool = True
     """Whether the search is still going on, so that no job has been changed yet."""
     step_count: int = 0
@@ -168,7 +172,7 @@ class BulkChanges:
             states = changeable_states(states, is_retry=False)
         try:
             for topic, ids in matches.steps(JOBS_PER_STEP):
-                count = await self._change(
+                step = await self._change(
                     group,
                     topic,
                     ids,
@@ -177,7 +181,8 @@ class BulkChanges:
                     is_fresh=is_fresh,
                     is_out_of_order=is_out_of_order,
                 )
-                progress.changed_count += count
+                progress.changed_count += step.changed
+                progress.skipped_count += step.skipped
                 progress.step_count += 1
         except JobOvertaken as error:
             if not progress.changed_count:
@@ -298,14 +303,18 @@ class BulkChanges:
         is_retry: bool,
         is_fresh: bool = False,
         is_out_of_order: bool = False,
-    ) -> int:
-        """On the group's coordinator, change those of these jobs that are still in `states`. Returns their number."""
+    ) -> ChangeCounts:
+        """On the group's coordinator, change those of these jobs that are still in `states`, and count them."""
         coordinator = self.coordinators.of(group)
         coordinator.find(group, topic)  # cancelling would create a queue again that was deleted meanwhile
         choice = JobChoice(ids, states_from_wire(states), skips_others=True)
         if not is_retry:
-            return await coordinator.jobs.cancel(group, topic, choice)
-        return await coordinator.jobs.retry(group, topic, choice, is_fresh=is_fresh, is_out_of_order=is_out_of_order)
+            return ChangeCounts(await coordinator.jobs.cancel(group, topic, choice))
+
+        members = CancelledMembers(coordinator.trees_of(group).ledger.is_cancelled)
+        choice = choice._replace(cancelled_members=members)
+        count = await coordinator.jobs.retry(group, topic, choice, is_fresh=is_fresh, is_out_of_order=is_out_of_order)
+        return ChangeCounts(count, members.skipped_count)
 
 
 def _failed_unstarted(jobs: list[FoundJob]) -> set[str]:

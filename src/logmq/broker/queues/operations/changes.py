@@ -4,13 +4,16 @@
 Between brokers, the states `delayed` and `waiting` are both sent as `DELAYED`, and `are_waiting` tells them apart.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+
+from msgspec import Struct
 
 from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.pausing import resume_key
 from logmq.broker.queues.operations.preconditions import Preconditions
+from logmq.broker.queues.tools.cancelled_members import CancelledMembers
 from logmq.broker.queues.tools.changing import JobChoice
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
@@ -29,6 +32,16 @@ from logmq.wire.jobs import (
     JobId,
     JobState,
 )
+
+
+class ChangeCounts(Struct, frozen=True, array_like=True):
+    """How many jobs were changed, and how many members of cancelled trees a retry has skipped.
+
+    Brokers of protocol 4 send and read only the first number.
+    """
+
+    changed: int
+    skipped: int = 0
 
 
 class QueueChanges:
@@ -186,14 +199,18 @@ class QueueChanges:
         *,
         is_fresh: bool = False,
         is_out_of_order: bool = False,
+        on_skipped: Callable[[int], None] = lambda count: None,
     ) -> int:
         """Make failed, delayed or waiting jobs ready now, for this group only. Returns the number of those jobs.
 
-        With `ids`, either all of those jobs are retried or none is. With None, all jobs in `states` are retried. A
+        With `ids`, all of those jobs must be in `states`, or none is retried. With None, all in `states` are retried. A
         failed job starts again with its first attempt. With `is_fresh`, the jobs lose their bookmarks. The id of a
         merged call stands for its original, which may be in the queue for one of `other_topics`. A call that repeats
         the `request_id` of a successful call gets that call's result. Only with `is_out_of_order` may a failed job
         follow later jobs of its key.
+
+        The members of cancelled trees are refused among `ids`. Otherwise they are skipped, and `on_skipped` gets their
+        number, which is 0 for a repeated request.
 
         Durability: when it returns.
 
@@ -203,7 +220,7 @@ class QueueChanges:
         _check_states(states, RETRIED_STATES, "retried")
         await self._preconditions.check_exists(group)
         wire_states, are_waiting = states_to_wire(states)
-        return await self._retry(
+        counts = await self._retry(
             group,
             topic,
             ids=None if ids is None else list(ids),
@@ -214,6 +231,8 @@ class QueueChanges:
             are_waiting=are_waiting,
             is_out_of_order=is_out_of_order,
         )
+        on_skipped(counts.skipped)
+        return counts.changed
 
     @routed("queues.retry", once=True)
     async def _retry(
@@ -227,10 +246,13 @@ class QueueChanges:
         is_fresh: bool = False,
         are_waiting: bool | None = None,
         is_out_of_order: bool = False,
-    ) -> int:
-        """On the group's coordinator, retry the jobs with these ids or in these states, and return their number."""
-        choice = JobChoice(ids, states_from_wire(states, are_waiting))
-        return await self.coordinators.of(group).jobs.retry(
+    ) -> ChangeCounts:
+        """On the group's coordinator, retry the jobs with these ids or in these states, and count them."""
+        coordinator = self.coordinators.of(group)
+        coordinator.find(group, topic)  # first, since its error names the missing queue
+        members = CancelledMembers(coordinator.trees_of(group).ledger.is_cancelled)
+        choice = JobChoice(ids, states_from_wire(states, are_waiting), cancelled_members=members)
+        count = await coordinator.jobs.retry(
             group,
             topic,
             choice,
@@ -239,6 +261,7 @@ class QueueChanges:
             is_fresh=is_fresh,
             is_out_of_order=is_out_of_order,
         )
+        return ChangeCounts(count, members.skipped_count)
 
     async def cancel(
         self,

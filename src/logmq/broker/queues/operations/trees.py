@@ -4,6 +4,7 @@ from logmq.broker.queues.coordination.coordinator import QueueCoordinator
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.operations.preconditions import Preconditions
 from logmq.broker.queues.operations.workers import WAIT_SLICE_MS
+from logmq.broker.queues.trees.cancelling import check_state
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.wire.trees import TreeReport
@@ -44,16 +45,21 @@ class TreeOperations:
         await coordinator.log.flush(may_wait=report.outcome is None)
         return report
 
-    async def cancel(self, group: str, root: str) -> TreeReport:
-        """Mark a tree as cancelled, unless it is done. Its members are cancelled in the background."""
+    async def cancel(self, group: str, root: str, if_state: str | None = None) -> TreeReport:
+        """Mark a tree as cancelled, unless it is done. Its members are cancelled in the background.
+
+        Also raises WrongJobState, if that would change a tree which is not in `if_state`.
+        """
         await self._preconditions.check_exists(group)
-        return await self._cancel(group, root)
+        if if_state is not None and self._context.logs.cluster.membership.has_previous_protocol:
+            check_state(await self._report(group, root, 0), if_state)  # the coordinator may not know `if_state`
+        return await self._cancel(group, root, if_state)
 
     @routed("queues.cancel_tree")
-    async def _cancel(self, group: str, root: str) -> TreeReport:
+    async def _cancel(self, group: str, root: str, if_state: str | None = None) -> TreeReport:
         """On the group's coordinator, mark a tree as cancelled, and return its report once that is stored."""
         coordinator = self.coordinators.of(group)
-        report = await coordinator.trees_of(group).cancel(root)
+        report = await coordinator.trees_of(group).cancel(root, if_state)
         await coordinator.log.flush()
         return report
 

@@ -12,13 +12,13 @@ from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.changes import Buried, FactsSet, MessagesRead, Purged, Requeued
 from logmq.broker.queues.state.job_list import NEVER, Columns, pack_run
-from logmq.broker.queues.tools.admin import bring_up_to_date
+from logmq.broker.queues.tools.admin import bring_up_to_date, delayed_and_waiting
+from logmq.broker.queues.tools.cancelled_members import CancelledMembers
 from logmq.broker.queues.tools.chosen_jobs import ChosenJobs
 from logmq.errors import JobFinished, UnknownJob, WrongJobState
 from logmq.limits import JOBS_CANCELLED_WITH_RECORDS_MAX
 from logmq.wire.job_state import (
     CountedState,
-    held_as,
     tells_waiting_apart,
 )
 from logmq.wire.jobs import JobId, JobState
@@ -35,6 +35,8 @@ class JobChoice(NamedTuple):
     states: Collection[CountedState]
     skips_others: bool = False
     """Whether the named jobs that cannot be changed are left out. Otherwise such a job fails the whole request."""
+    cancelled_members: CancelledMembers | None = None
+    """For a retry, which cannot change those jobs."""
 
     @property
     def is_only_failed(self) -> bool:
@@ -55,7 +57,8 @@ class _Request(NamedTuple):
 async def retry(served: ServedQueue, choice: JobChoice, *, is_fresh: bool = False) -> int:
     """Let jobs be due now; failed jobs start again with their first attempt. Returns how many there were.
 
-    With `is_fresh`, the jobs lose their bookmarks. Raises: UnknownJob, JobFinished, WrongJobState, Unavailable.
+    With `is_fresh`, the jobs lose their bookmarks.
+    Raises: UnknownJob, JobFinished, WrongJobState, InvalidJobRequest, Unavailable.
     """
     await bring_up_to_date(served, reads_ahead=_may_be_unread(served, choice))
     change = _start_afresh if is_fresh else make_ready
@@ -259,8 +262,7 @@ async def _change(served: ServedQueue, request: _Request) -> int:
 
             # A request without ids names no jobs.
             for index, offsets in _named(served, request).items():
-                request.change(served, index, offsets)
-                count += len(offsets)
+                count += _change_some(served, request, index, offsets)
             served.queue.wake()
             return count + chosen.cancelled_with_parents_count
 
@@ -271,29 +273,42 @@ async def _change_all(served: ServedQueue, chosen: ChosenJobs, request: _Request
     # The gate examines the jobs only after the last step, since a job's parent may be retried in a later one.
     with served.queue.gate.gathering(served.queue):
         async for index, offsets in chosen.steps():
-            request.change(served, index, offsets)
-            count += len(offsets)
+            count += _change_some(served, request, index, offsets)
     return count
 
 
+def _change_some(served: ServedQueue, request: _Request, index: int, offsets: list[int]) -> int:
+    """Change the jobs at these ascending offsets, except those that a retry skips. Returns their number."""
+    if request.choice.cancelled_members is not None:
+        offsets = request.choice.cancelled_members.skip(served.queue.state, index, offsets)
+    if offsets:
+        request.change(served, index, offsets)
+    return len(offsets)
+
+
 def _named(served: ServedQueue, request: _Request) -> dict[int, list[int]]:
-    """The offsets of the jobs that a request names, by partition. Raises: as `_may_change`."""
+    """The offsets of the jobs that a request names, by partition.
+
+    Raises: as `_may_change`; InvalidJobRequest, for the retry of a cancelled tree's member.
+    """
     named = dict[int, list[int]]()
     for index, of_partition in groupby(sorted(set(request.choice.ids or [])), attrgetter("partition")):
         offsets = [id.offset for id in of_partition]
-        if not _are_all_in(served, index, offsets, held_as(request.choice.states)):  # which saves a lookup for each
+        if not _are_all_in(served, index, offsets, request.choice.states):  # which saves a lookup for each
             offsets = [offset for offset in offsets if _may_change(served, JobId(index, offset), request)]
+        if request.choice.cancelled_members is not None and not request.choice.skips_others:
+            request.choice.cancelled_members.refuse(served.queue.state, index, offsets)
         if offsets:
             named[index] = offsets
     return named
 
 
-def _are_all_in(served: ServedQueue, index: int, offsets: list[int], states: Collection[JobState]) -> bool:
+def _are_all_in(served: ServedQueue, index: int, offsets: list[int], states: Collection[CountedState]) -> bool:
     """Whether all these jobs are ready, or all are delayed, and that is among the `states`."""
     jobs = served.queue.state.partitions.get(index)
     if jobs is None:
         return False
-    for state, job_list in (JobState.READY, jobs.ready), (JobState.DELAYED, jobs.delayed):
+    for state, job_list in ("ready", jobs.ready), ("delayed", jobs.delayed):
         # The offsets ascend, so this asks whether they are exactly the list's next jobs.
         if state in states and job_list.offsets_in(offsets[0], NEVER, len(offsets)) == offsets:
             return True
@@ -303,7 +318,7 @@ def _are_all_in(served: ServedQueue, index: int, offsets: list[int], states: Col
 def _may_change(served: ServedQueue, id: JobId, request: _Request) -> bool:
     """Whether a job can be changed. Unless the request `skips_others`, this raises as `_check_named` if it cannot."""
     try:
-        _check_named(served, id, held_as(request.choice.states), request.action)
+        _check_named(served, id, request.choice.states, request.action)
     except UnknownJob, JobFinished, WrongJobState:
         if not request.choice.skips_others:
             raise
@@ -311,7 +326,7 @@ def _may_change(served: ServedQueue, id: JobId, request: _Request) -> bool:
     return True
 
 
-def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], action: str) -> None:
+def _check_named(served: ServedQueue, id: JobId, states: Collection[CountedState], action: str) -> None:
     """Check that a job can be changed. Raises: UnknownJob, JobFinished, WrongJobState."""
     queue = served.queue
     job = f"job {id} of topic {queue.state.topic}"
@@ -326,8 +341,13 @@ def _check_named(served: ServedQueue, id: JobId, states: Collection[JobState], a
         state = _unstable_state(unstable, id.offset, job, action)
     if state is None:
         raise JobFinished(job)
-    if state not in states:
-        raise WrongJobState(job, state.word, action)
+
+    word = state.word
+    if tells_waiting_apart(states) and delayed_and_waiting(served, id.partition, [id.offset]).waiting:
+        word = "waiting"
+    if word not in states:
+        expected = f" instead of {next(iter(states))}" if len(states) == 1 else ""
+        raise WrongJobState(job, f"{word}{expected}", action)
     if state is JobState.FAILED and queue.state.is_moving(*id):
         raise WrongJobState(job, "on its way to the dead-letter topic", action)
 

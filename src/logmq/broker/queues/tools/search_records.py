@@ -36,7 +36,7 @@ from logmq.runtime.turns import in_turns
 from logmq.wire.failure_causes import summary_of
 from logmq.wire.http.tasks import FoundJob
 from logmq.wire.job_state import FoundState
-from logmq.wire.jobs import JobId, JobState
+from logmq.wire.jobs import JobId
 
 _MOVE_DELAY_MS = 5_000
 _INDEX_PRECISION_COUNT = 1_000
@@ -290,11 +290,7 @@ class Ended(SearchedLog):
         if not self._wanted.has_key(self.served.queue, end.id, message):
             return None
 
-        # `Unfinished` finds the jobs that the queue still holds, except for the old failed jobs.
-        held_as = state_of(self.served, end.id)
-        if held_as is None and self._wanted.skips_records:  # a finished job, which a bulk change cannot use
-            return None
-        if held_as is not None and not self._is_old_failed_job(record.outcome, held_as, message):
+        if state_of(self.served, end.id) is not None:  # `Unfinished` finds the jobs that the queue still holds
             return None
         queue, topic = self._names
         return FoundJob(
@@ -311,14 +307,6 @@ class Ended(SearchedLog):
             error=record.error,
             ended=record,
         )
-
-    def _is_old_failed_job(self, outcome: str, held_as: JobState, message: BatchRecord | None) -> bool:
-        """Whether a job is still failed, and was enqueued before the search's `since_ms`.
-
-        `Unfinished` goes by the time of enqueueing and so misses such a job, although the job has failed in time.
-        """
-        enqueued_ms = 0 if message is None else max(0, message.timestamp_ms)
-        return held_as is JobState.FAILED and outcome == "failed" and enqueued_ms < (self._wanted.since_ms or 0)
 
 
 def _up_to(unmoved: list[_Unmoved], last: _Unmoved) -> list[_Unmoved]:

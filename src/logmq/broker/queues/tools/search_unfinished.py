@@ -29,6 +29,9 @@ _PLAIN_OFFSETS_PER_JOB = 50
 class Unfinished(SearchedLog):
     """The ready, delayed, running and failed jobs of one partition, including those that the queue has not read."""
 
+    _enqueued_start = 0
+    """The jobs before this offset were enqueued before the search's `since_ms`, so only the failed ones can match."""
+
     async def open(self, place: Place | None) -> None:
         """Find the range of the partition to search, backwards from `place` or from its end."""
         partition = TopicPartition(self.served.queue.state.topic, self.number)
@@ -37,7 +40,8 @@ class Unfinished(SearchedLog):
         self._end = bounds.high_watermark if place is None else min(place[-1], bounds.high_watermark)
         if self._wanted.since_ms:
             start = await self._logs.records.find_timestamp(partition, self._wanted.since_ms)
-            self._start = start if start > bounds.log_start_offset else 0  # failed jobs outlive their messages
+            self._enqueued_start = start if start > bounds.log_start_offset else 0  # jobs may outlive their messages
+        self._start = 0 if self._wanted.has_state("failed") else self._enqueued_start
 
     async def _search(self, count: int) -> None:
         """Search the next block, which has either only unread messages or only jobs that the queue has read."""
@@ -59,7 +63,7 @@ class Unfinished(SearchedLog):
             block_start = newest_first[-1] if newest_first else self._start
             in_states = self._in_wanted_states(newest_first[::-1])  # in ascending order
             candidates = await self._prefiltered(in_states)
-            to_read = [offset for offset in candidates if self._has_wanted_failure(offset)]
+            to_read = [offset for offset in candidates if self._may_match(offset)]
             if self._wanted.words:
                 errors = await self._errors_of_buried(to_read)
             messages = self._messages_of([JobId(self.number, offset) for offset in to_read])
@@ -89,14 +93,21 @@ class Unfinished(SearchedLog):
         """The offsets of the next jobs that the queue has read, in descending order."""
         jobs = self.served.queue.state.partitions[self.number]
         states = self._wanted.job_states()
-        lists = lists_of(self.served, self.number, states)
-        offsets = [offset for one in lists for offset in one.offsets_before(self._end, count)]
+        offsets = self._listed_offsets(states - {JobState.FAILED}, count)
         # No list has the running jobs, or the failed jobs that have no dead letter yet.
         if JobState.RUNNING in states:
             offsets += jobs.running
+        offsets = [offset for offset in offsets if offset >= self._enqueued_start]
+
         if JobState.FAILED in states:
+            offsets += self._listed_offsets({JobState.FAILED}, count)
             offsets += jobs.failed
-        return nlargest(count, [offset for offset in offsets if self._start <= offset < self._end])
+        return nlargest(count, [offset for offset in offsets if offset < self._end])
+
+    def _listed_offsets(self, states: set[JobState], count: int) -> list[int]:
+        """The offsets of the next `count` jobs in each of the queue's lists for these states."""
+        lists = lists_of(self.served, self.number, states)
+        return [offset for one in lists for offset in one.offsets_before(self._end, count)]
 
     def _in_wanted_states(self, offsets: list[int]) -> list[int]:
         """These ascending offsets, without the waiting jobs if only delayed ones are wanted, and the other way round.
@@ -146,6 +157,18 @@ class Unfinished(SearchedLog):
                 kept.update([by_letter[letter] for letter in letters])
         return kept
 
+    def _may_match(self, offset: int) -> bool:
+        """Whether a job passes the filters that need no message."""
+        failed_ms = self._failed_ms(offset)
+        return self._has_wanted_failure(offset) and (failed_ms is None or self._wanted.has_time(failed_ms))
+
+    def _failed_ms(self, offset: int) -> int | None:
+        """When a job has failed for good. None if the job has not ended, or the search has no use for that time."""
+        jobs = self.served.queue.state.partitions[self.number]
+        failure = jobs.dead_kinds.of(offset) if self._needs_failures else None
+        # The time is 0 if the job has no record, and its dead letter cannot be read.
+        return None if failure is None else failure.time_ms or None
+
     def _has_wanted_failure(self, offset: int) -> bool:
         """Whether a job passes the search's filters on retries and on the cause, release and time of its failure."""
         jobs = self.served.queue.state.partitions[self.number]
@@ -190,7 +213,7 @@ class Unfinished(SearchedLog):
             end = min(unread.end, self._end)
             if needs_due_time and unread.start < end:
                 end = _end_of_delays(jobs.zones, Range(unread.start, end))
-            start = max(unread.start, self._start, bounds.log_start_offset, end - length)
+            start = max(unread.start, self._enqueued_start, bounds.log_start_offset, end - length)
             if start < end:
                 return Range(start, end)
         return None
@@ -206,7 +229,10 @@ class Unfinished(SearchedLog):
         is_brief = wanted.skips_records and not wanted.words  # a bulk retry or cancellation shows no details
         needs_identity = not is_brief or wanted.task is not None
         task, uuid = identity_of(message) if needs_identity else (None, None)
-        if wanted.task not in {None, task} or not wanted.has_time(time_ms or 0):
+        if wanted.task not in {None, task}:
+            return None
+        # The range of time concerns the end of a job, or else the time at which the job was enqueued.
+        if not wanted.has_time(self._failed_ms(id.offset) or time_ms or 0):
             return None
         announced = self.served.secret_parameters
         if not wanted.has_tree(message):

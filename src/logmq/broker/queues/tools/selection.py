@@ -44,7 +44,8 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         """Whether it depends on why or when failed or retrying jobs have failed."""
         if self.retrying:
             return self._needs_end
-        return JobState.FAILED in self.job_states() and (self._needs_end or self.failed_by_ms is not None)
+        needs_time = bool(self.since_ms) or self.until_ms is not None or self.failed_by_ms is not None
+        return JobState.FAILED in self.job_states() and (self._needs_end or needs_time)
 
     @property
     def _needs_end(self) -> bool:
@@ -61,15 +62,9 @@ class JobSelection(JobFilter, frozen=True, array_like=True):
         return states
 
     def outcomes(self) -> set[str]:
-        """The outcomes of the records that this selection finds.
-
-        A failed job that was enqueued before `since_ms` is found by its record.
-        """
+        """The outcomes of the records that this selection finds."""
         if self.retrying:
             return set()
-        # A bulk change wants only the jobs that their queues still hold.
-        if self.skips_records:
-            return {"failed"} if self.since_ms and self.has_state("failed") else set()
         outcomes = super().outcomes()
         return outcomes if self.failures is None else outcomes & {"failed"}
 

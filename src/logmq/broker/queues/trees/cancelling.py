@@ -8,6 +8,8 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.state.values import TreePart
 from logmq.diagnostics.problems import Problems
+from logmq.errors import WrongJobState
+from logmq.wire.trees import TreeReport
 
 
 class Cancelling:
@@ -85,3 +87,10 @@ class Cancelling:
         jobs = queue.state.partitions.get(index)
         if jobs is not None and jobs.members.number_of(offset) == part.number:  # a lost message's id may be reused
             self.cancel(queue, index, [offset])
+
+
+def check_state(tree: TreeReport, if_state: str | None) -> None:
+    """Raise WrongJobState if a cancellation would change a tree that is not in `if_state`. None allows every state."""
+    state = tree.outcome or "running"
+    if if_state not in {None, state} and state != "done" and not tree.is_cancelled:
+        raise WrongJobState(f"the tree {tree.root}", f"{state} instead of {if_state}", "cancelled")

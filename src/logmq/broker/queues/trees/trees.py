@@ -12,7 +12,7 @@ from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.state.changes import Buried, FactsSet, Failed, Finished, MessagesRead, Purged, Requeued, Sought
 from logmq.broker.queues.state.job_list import NEVER, pack_run
-from logmq.broker.queues.trees.cancelling import Cancelling
+from logmq.broker.queues.trees.cancelling import Cancelling, check_state
 from logmq.broker.queues.trees.endings import Endings
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
@@ -317,9 +317,13 @@ class Trees:
             check.is_withdrawn = True
         return check.obstacle or "its root"
 
-    async def cancel(self, root: str) -> TreeReport:
-        """Mark a tree as cancelled, unless it is done, and start to cancel its members. Raises: as `report`."""
+    async def cancel(self, root: str, if_state: str | None = None) -> TreeReport:
+        """Mark a tree as cancelled, unless it is done, and start to cancel its members.
+
+        Raises: WrongJobState, if the tree is not in `if_state`; as `report`.
+        """
         report = await self._report_now(root)
+        check_state(report, if_state)
         if report.outcome == "done" or report.is_cancelled:
             return report
 

@@ -16,6 +16,7 @@ from starlette.responses import Response
 
 from logmq.broker.copying.conversion import Choose, Conversion, CopyRange
 from logmq.broker.copying.topic_copy import TopicCopy, check_order
+from logmq.broker.reporting.snapshots import topic_snapshots
 from logmq.errors import LogMQError, Throttled, TopicExists, Unavailable, UnknownTopic
 from logmq.limits import HTTP_COPIES_MAX
 from logmq.model import Format, TopicMetadata, TopicPartition
@@ -24,7 +25,8 @@ from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.topics import setting_text
 from logmq.protocols.http.problems import Fault, InvalidInput, problem_of
-from logmq.protocols.http.records.offsets import resolve_offset
+from logmq.protocols.http.records.offsets import LATEST, resolve_offset
+from logmq.protocols.http.records.open_transactions import wait_until_stable
 from logmq.protocols.http.requests.bodies import EVENTS, JSON, answer_events, answer_json, event_of, json_of
 from logmq.protocols.http.requests.long_poll import wait_for_client
 from logmq.protocols.http.requests.negotiation import negotiate_type
@@ -43,6 +45,9 @@ async def copy_topic(request: Request) -> Response:
     source = context.broker.topics.get(request.path_params["topic"])
     about(request, f"{source.name} to {body.to}")
     _check_rights(session, source, body)
+    await wait_until_stable(request, await _hidden_ends(context, source, body.until))
+
+    source = context.broker.topics.get(source.name)  # it may have changed during the wait
     if len(context.copies) >= HTTP_COPIES_MAX:
         raise Throttled(f"{HTTP_COPIES_MAX} copies are running, which is the limit; retry later", _RETRY_AFTER_MS)
     spans = await _spans(context, source, body)
@@ -63,9 +68,21 @@ def _check_rights(session: Session, source: TopicMetadata, body: NewCopy) -> Non
         session.access.require_create(body.to)
 
 
+async def _hidden_ends(context: HttpContext, source: TopicMetadata, until: Position) -> dict[TopicPartition, int]:
+    """Where the copy has to end, in those partitions in which an open transaction hides records before that end."""
+    await context.broker.sync_acknowledged(source.partitions())
+    ends = {}
+    for snapshot in await topic_snapshots(context.broker, source):
+        end = snapshot.bounds.high_watermark
+        if snapshot.is_held_back and until != LATEST:
+            end = min(end, await _resolved(context, snapshot.partition, "until", until, source.partition_count))
+        if snapshot.bounds.last_stable_offset < end:
+            ends[snapshot.partition] = end
+    return ends
+
+
 async def _spans(context: HttpContext, source: TopicMetadata, body: NewCopy) -> list[CopyRange]:
     """The offsets to copy of each partition. Raises: InvalidInput, Throttled."""
-    await context.broker.sync_acknowledged(source.partitions())
     await context.broker.refresh_bounds(source.partitions())  # first, since a transaction may end meanwhile
     stable_ends = {one.index: context.broker.records.bounds(one).last_stable_offset for one in source.partitions()}
 

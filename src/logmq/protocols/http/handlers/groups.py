@@ -26,7 +26,7 @@ from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of, operations_of, session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.queues import delete_idle_queue
-from logmq.protocols.http.problems import InvalidInput
+from logmq.protocols.http.problems import InvalidInput, PreviewOutdated
 from logmq.protocols.http.records.offsets import offset_unit, resolve_offset
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
@@ -218,6 +218,7 @@ async def set_offsets(request: Request) -> Response:
         request.path_params["group"],
     )
     offsets: dict[TopicPartition, int] = {}
+    origins: dict[TopicPartition, int | None] = {}
     async for index, each in in_turns(enumerate(body.offsets), _TURN_OFFSET_COUNT):
         partition = TopicPartition(each.topic, each.partition)
         if partition in offsets:
@@ -226,6 +227,11 @@ async def set_offsets(request: Request) -> Response:
         await context.broker.topics.find(each.topic)
         context.broker.topics.check_partition(partition)
         offsets[partition] = each.offset
+        if each.origin is not msgspec.UNSET:
+            origins[partition] = each.origin
+
+    if origins:
+        await _check_unmoved(context, name, origins)
     if context.broker.queue_registry.of_group(name):
         await _seek(request, name, offsets)
         committed = await _queue_starts(context, name)
@@ -234,6 +240,21 @@ async def set_offsets(request: Request) -> Response:
         committed = await _committed(context, name)
     answers, _ = await _offsets(context, await take_snapshots(context.broker, offsets), committed, (), {})
     return answer_json(OffsetsAnswer(answers))
+
+
+async def _check_unmoved(context: HttpContext, name: str, origins: Mapping[TopicPartition, int | None]) -> None:
+    """Check that a group has these offsets, and no members that could move it. Raises: PreviewOutdated, LogMQError."""
+    group = await context.broker.group_admin.report(name)
+    _check_idle(group.overview)
+    current = await _queue_starts(context, name) if group.overview.type == SHARE else group.offsets
+    for partition, origin in origins.items():
+        offset = current[partition].offset if partition in current else None
+        if offset != origin:
+            before, now = ["none" if one is None else one for one in (origin, offset)]
+            raise PreviewOutdated(
+                f"the preview is outdated: the offset of group {name!r} in {partition} has changed from {before} to"
+                f" {now}, so nothing was reset; preview the reset again"
+            )
 
 
 async def reset_offsets(request: Request) -> Response:

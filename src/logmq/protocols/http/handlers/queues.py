@@ -360,6 +360,7 @@ async def retry_jobs(request: Request) -> Response:
     queues, queue = context_of(request).broker.queues, queue_of(request)
     request_id = request_id_of(request, body)
     topics = await _readable_topics(request, *queue)
+    skipped_counts: list[int] = []
     count = await queues.retry(
         *queue,
         ids or None,
@@ -368,8 +369,9 @@ async def retry_jobs(request: Request) -> Response:
         topics,
         is_fresh=body.fresh,
         is_out_of_order=body.out_of_order,
+        on_skipped=skipped_counts.append,
     )
-    return answer_json(JobCount(count))
+    return answer_json(JobCount(count, sum(skipped_counts)))
 
 
 async def cancel_jobs(request: Request) -> Response:
@@ -379,7 +381,7 @@ async def cancel_jobs(request: Request) -> Response:
         raise InvalidInput(
             'running jobs are cancelled by their ids, as in {"ids": ["0-17"], "running": true}', "running"
         )
-    if body.running:
+    if body.running and body.if_state is None:
         states = list(COUNTED_STATES)
     context, queue = context_of(request), queue_of(request)
     async with opening(context.broker, context.security, session_of(request), *queue):
@@ -398,11 +400,14 @@ def request_id_of(request: Request, body: object) -> str:
 
 
 async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[CountedState]]:
-    """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
+    """The ids and the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
     if (body.ids is None) == (body.states is None):
         raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["failed"]}')
+    if body.if_state is not None and body.ids is None:
+        raise InvalidInput("if_state is a condition on the jobs in ids; to choose all jobs, use states", "if_state")
+
     ids = await _resolved_ids(request, body.ids or [])
-    states: list[CountedState] = sorted(set(body.states or ()))
+    states: list[CountedState] = [body.if_state] if body.if_state else sorted(set(body.states or ()))
     about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
     return ids, states
 

@@ -26,7 +26,7 @@ from logmq.protocols.http.live.events import (
 )
 from logmq.protocols.http.live.hub import Hub, Selection, hub_of
 from logmq.protocols.http.live.key_subscription import KeySubscription
-from logmq.protocols.http.live.positions import Start, after_event, at_offset, followed, split_epoch
+from logmq.protocols.http.live.positions import Start, after_event, at_offset, followed, split_origin
 from logmq.protocols.http.live.socket_producer import SocketProducer
 from logmq.protocols.http.live.subscription import LiveSubscription, Subscriber, SubscriptionEnd
 from logmq.protocols.http.problems import InvalidInput, answer_error
@@ -86,7 +86,7 @@ async def _follower(connection: HTTPConnection, query: StreamQuery, key: bytes) 
         await check_keyed(broker, await broker.topics.find(follower.topic))
 
     if (last_id := _last_id(connection, query)) is not None:
-        position, _ = split_epoch(last_id)
+        position, _ = split_origin(last_id)
         await follower.seek(position, "Last-Event-ID")
     elif "offset" in connection.query_params:
         with suppress(UnknownTopic):  # all its records will be new
@@ -104,8 +104,8 @@ async def stream(request: Request) -> Response:
     try:
         return EventStream(await _open(request, query, format))
     except UnknownTopic, UnknownPartition:
-        _, epoch = split_epoch(_last_id(request, query) or "")
-        if epoch is None or not context_of(request).broker.epochs.is_before_loss(epoch):
+        _, origin = split_origin(_last_id(request, query) or "")
+        if origin is None or not context_of(request).broker.epochs.is_before_loss(origin.epoch):
             raise
     # The topic was lost rather than deleted, so its producers will create it again.
     return Response(RETRY_LATER, media_type=EventStream.media_type, headers={"Cache-Control": "no-store"})

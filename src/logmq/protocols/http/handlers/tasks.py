@@ -300,7 +300,8 @@ async def _changed(
 
     change = partial(changes.change, body.group, topics, wanted, body.preview, progress=progress)
     if isinstance(body, TaskToRetry):
-        return ChangedJobs(await change(is_retry=True, is_fresh=body.fresh, is_out_of_order=body.out_of_order))
+        count = await change(is_retry=True, is_fresh=body.fresh, is_out_of_order=body.out_of_order)
+        return ChangedJobs(count, skipped=progress.skipped_count)
     return ChangedJobs(await change(is_retry=False))
 
 

@@ -12,6 +12,7 @@ from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, Snapshot, tak
 from logmq.broker.topics import DEFAULT
 from logmq.config import TOPIC_SETTINGS, Config
 from logmq.config.ignored_settings import IGNORED_SETTINGS
+from logmq.errors import UnknownTopic
 from logmq.model import Format, TopicMetadata, plain_compression_warning
 from logmq.protocols.http.access.public_url import prefix_of
 from logmq.protocols.http.access.sessions import access_of, operations_of
@@ -19,7 +20,7 @@ from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import InvalidInput
 from logmq.protocols.http.records.offsets import offset_unit
-from logmq.protocols.http.records.open_transactions import transactions_for
+from logmq.protocols.http.records.open_transactions import transactions_for, wait_until_stable
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.runtime.turns import Turns
 from logmq.security.access import Operation, ResourceType
@@ -121,14 +122,20 @@ async def empty_topic(request: Request) -> Response:
             f"topic {topic.name!r} was deleted and created again; look at the new topic first", "created_ms"
         )
 
-    ends = query.ends()
+    wanted = query.ends()
     await broker.sync_acknowledged(topic.partitions())
-    for snapshot in await topic_snapshots(broker, topic):
-        partition, end = snapshot.partition, snapshot.bounds.last_stable_offset
-        if ends is None:
-            await broker.trim(partition, end)
-        elif partition.index in ends:
-            await broker.trim(partition, min(end, ends[partition.index]))
+    snapshots = await topic_snapshots(broker, topic)
+    ends = {one.partition: one.bounds.high_watermark for one in snapshots}
+    if wanted is not None:
+        ends = {one: min(end, wanted[one.index]) for one, end in ends.items() if one.index in wanted}
+
+    hidden = [one.partition for one in snapshots if one.bounds.last_stable_offset < ends.get(one.partition, 0)]
+    await wait_until_stable(request, {partition: ends[partition] for partition in hidden})
+    if broker.topics.get(topic.name).id != topic.id:  # it was created again during the wait
+        raise UnknownTopic(topic.name)
+
+    for partition, end in ends.items():
+        await broker.trim(partition, end)
     return Response(status_code=204)
 
 

@@ -13,7 +13,7 @@ from logmq.protocols.http.requests.bodies import answer_json, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.http.queues import JobCount
-from logmq.wire.http.trees import TreeAnswer, TreeQuery
+from logmq.wire.http.trees import TreeAnswer, TreeCancelQuery, TreeQuery
 from logmq.wire.job_records import as_uuid
 from logmq.wire.trees import TreeReport
 
@@ -35,7 +35,8 @@ async def cancel_tree(request: Request) -> Response:
     group, root = _tree_of(request)
     about(request, f"{group}/{root}")
     await _check_rights(request, group, root)
-    return answer_json(_answer(await context_of(request).broker.queues.trees.cancel(group, root)))
+    if_state = query_of(request, TreeCancelQuery).if_state
+    return answer_json(_answer(await context_of(request).broker.queues.trees.cancel(group, root, if_state)))
 
 
 async def retry_tree(request: Request) -> Response:

@@ -4,7 +4,7 @@
         id: 41
         data: {"partition": 0, "offset": 41, ...}
 
-        id: 41@31064400         after the events that are sent together; EventSource reconnects with this id
+        id: 41@31064400-1799    after the events that are sent together; EventSource reconnects with this id
 
     WebSocket (RFC 6455), each a text frame:   {"type": "record", "position": "41", "record": {"partition": 0, ...}}
 
@@ -17,6 +17,7 @@ from typing import Protocol
 
 import msgspec
 
+from logmq.protocols.http.live.positions import Origin
 from logmq.protocols.http.requests.bodies import event_of
 from logmq.wire.http.problems import Problem
 from logmq.wire.http.records import RecordAnswer
@@ -34,11 +35,11 @@ class EventFormat(Protocol):
     keep_alive: bytes
     """Sent after a while of silence; empty if the connection handles that itself."""
 
-    def begin(self, position: str, epoch: int | None) -> bytes:
+    def begin(self, position: str, origin: Origin | None) -> bytes:
         """The start of the stream, from which a client continues if it loses the connection before the first record."""
         ...
 
-    def reached(self, position: str, epoch: int | None) -> bytes:
+    def reached(self, position: str, origin: Origin | None) -> bytes:
         """An event that lets the client resume here, even if the broker loses some of the records sent so far."""
         ...
 
@@ -64,13 +65,13 @@ class ServerSentEvents:
         self._frame = frame
         self.keep_alive = frame(b":\n\n")
 
-    def begin(self, position: str, epoch: int | None) -> bytes:
+    def begin(self, position: str, origin: Origin | None) -> bytes:
         """An event without data only sets the id."""
-        return self._frame(f"retry: {_RETRY_MS}\nid: {position}\n\n".encode()) + self.reached(position, epoch)
+        return self._frame(f"retry: {_RETRY_MS}\nid: {position}\n\n".encode()) + self.reached(position, origin)
 
-    def reached(self, position: str, epoch: int | None) -> bytes:
-        """An id with the epoch, in an event of its own, since programs read the ids of records as offsets."""
-        return b"" if epoch is None else self._frame(f"id: {position}@{epoch}\n\n".encode())
+    def reached(self, position: str, origin: Origin | None) -> bytes:
+        """An id with its origin, in an event of its own, since programs read the ids of records as offsets."""
+        return b"" if origin is None else self._frame(f"id: {position}@{origin}\n\n".encode())
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:
         """One event for each record."""
@@ -95,12 +96,13 @@ class SocketMessages:
     name = "socket"
     keep_alive = b""  # pings do that
 
-    def begin(self, position: str, epoch: int | None) -> bytes:
+    def begin(self, position: str, origin: Origin | None) -> bytes:
         """A message with the start of the stream."""
-        return _frame(_encode({"type": "begin", "position": position, "epoch": epoch or 0}))
+        origin = origin or Origin(0)
+        return _frame(_encode({"type": "begin", "position": position, "epoch": origin.epoch, "origin": str(origin)}))
 
-    def reached(self, position: str, epoch: int | None) -> bytes:
-        """Nothing: the client adds the epoch from `begin` itself."""
+    def reached(self, position: str, origin: Origin | None) -> bytes:
+        """Nothing: the client adds the origin from `begin` itself."""
         return b""
 
     def records(self, records: Sequence[RecordAnswer], around: tuple[str, str]) -> bytes:

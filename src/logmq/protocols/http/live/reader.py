@@ -11,7 +11,7 @@ from logmq.limits import LIVE_READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.live.events import EventFormat
-from logmq.protocols.http.live.positions import LivePositions
+from logmq.protocols.http.live.positions import LivePositions, origin_of
 from logmq.protocols.http.problems import problem_of
 from logmq.protocols.http.records.stored_records import RecordView, answers_of
 from logmq.records.records import BatchRecord
@@ -116,7 +116,7 @@ class LiveReader:
         self.positions[index] = next_offset
         if len(chosen) < len(records):
             events += self.format.skipped(len(records) - len(chosen), self.positions.render())
-        return events and events + self.format.reached(self.positions.render(), self._broker.epoch_for_event_ids)
+        return events and events + self.format.reached(self.positions.render(), origin_of(self._broker, self._topic))
 
 
 _WINDOW_S = 1.0

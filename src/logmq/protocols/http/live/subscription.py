@@ -15,7 +15,7 @@ from logmq.protocols.http.connection.output import HttpOutput
 from logmq.protocols.http.context import HttpContext
 from logmq.protocols.http.live.events import EventFormat
 from logmq.protocols.http.live.hub import Hub, LiveFeed, Selection
-from logmq.protocols.http.live.positions import LivePositions, Start
+from logmq.protocols.http.live.positions import LivePositions, Start, origin_of
 from logmq.protocols.http.problems import problem_of
 from logmq.security.access import Operation, ResourceType
 from logmq.security.session import Session
@@ -138,7 +138,8 @@ class LiveSubscription(Subscriber):
     def _begin(self) -> None:
         format = self._selection.format
         problems = [format.problem(problem_of(problem)) for problem in self._problems]
-        begin = format.begin(self._reader.positions.render(), self._context.broker.epoch_for_event_ids)
+        origin = origin_of(self._context.broker, self._selection.topic)
+        begin = format.begin(self._reader.positions.render(), origin)
         self._output.write(b"".join([begin, *problems]))
         self._reading = self._loop.create_task(self._catch_up())
 

@@ -1,15 +1,43 @@
-"""The open transactions that hold readers back, as part of the responses about topics and groups."""
+"""The open transactions that hold readers back: lists them for responses, and waits for their end."""
 
-from collections.abc import Iterable
+import asyncio
+from collections.abc import Iterable, Mapping
 
 from starlette.requests import Request
 
-from logmq.broker.reporting.snapshots import Snapshot
+from logmq.broker.reporting.snapshots import Snapshot, take_snapshots
 from logmq.broker.transactions.holding import open_transactions
+from logmq.model import TopicPartition
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.context import HttpContext, context_of
+from logmq.protocols.http.problems import TransactionOpen
+from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.security.access import Access, Operation, ResourceType
+from logmq.wire.http.open_transactions import TRANSACTION_WAIT_S, hidden_records_problem
 from logmq.wire.http.topics import OpenTransactionAnswer
+
+
+async def wait_until_stable(request: Request, ends: Mapping[TopicPartition, int]) -> None:
+    """Wait until no open transaction hides a record before these offsets, in partitions of one topic.
+
+    No offset may be beyond the high watermark. The request's body must have been read.
+    Raises: TransactionOpen, UnknownTopic, Unavailable, ClientDisconnect.
+    """
+    if not ends:
+        return
+
+    context = context_of(request)
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + TRANSACTION_WAIT_S
+    async with cancel_on_disconnect(context, request.receive):
+        for partition, end in ends.items():
+            await context.broker.records.wait_any({partition: end - 1}, max(0, deadline_s - loop.time()))
+
+    snapshots = await take_snapshots(context.broker, ends)
+    transactions = await transactions_for(request, snapshots.values())
+    ends_by_index = {partition.index: end for partition, end in ends.items()}
+    if (problem := hidden_records_problem(transactions, ends_by_index)) is not None:
+        raise TransactionOpen(problem)
 
 
 async def transactions_for(request: Request, snapshots: Iterable[Snapshot]) -> list[OpenTransactionAnswer]:

@@ -214,6 +214,8 @@ class _Run:
         history, operator = self._history, self._operator
         await operator.party.start(self._remove_obstacles())
         await operator.party.start(self._survey_when_idle())
+        if "short retention" not in self._program.features:  # or a tree may be forgotten before the retry
+            await operator.party.start(operator.retry_cancelled_members())
 
         if self._simulation.random.random() < 0.3:
             await self._faults.do(Step(0, "kill broker"))

@@ -67,6 +67,8 @@ class Tree:
     reports: list[Report] = field(default_factory=list)
     cancellations: list[Request] = field(default_factory=list)
     retries: list[Request] = field(default_factory=list)
+    retried_member_count: int = 0
+    """How many of its members were retried by their ids or by a filter, after the tree had ended as cancelled."""
     waited_s: float = inf
     """When `wait` has returned, which was called as soon as the root was enqueued."""
 

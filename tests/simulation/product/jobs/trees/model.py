@@ -365,6 +365,14 @@ def a_cancelled_tree_starts_nothing(history: TreeHistory) -> Findings:
 
 
 @rule
+def no_member_of_a_cancelled_tree_is_retried(history: TreeHistory) -> Findings:
+    """A retry by id is refused, and a retry of many jobs skips them. Otherwise an idle worker would run them."""
+    for tree in history.trees:
+        if tree.retried_member_count:
+            yield f"{tree.retried_member_count} members of the cancelled {tree} were retried", [tree.root]
+
+
+@rule
 def a_retry_brings_back_all_that_has_failed(history: TreeHistory) -> Findings:
     """`retry` retries the failed members and the last steps that have failed with them, unless it was cancelled."""
     facts = Facts(history, inf)

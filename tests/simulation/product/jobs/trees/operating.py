@@ -96,6 +96,19 @@ class Operator:
             tree.retries.append(Request(began_s, history.now_s(), count))
             history.note(f"retry of {tree}, asked at {began_s:.3f}: {count}", tree.root)
 
+    async def retry_cancelled_members(self) -> None:
+        """Retry the failed members of the trees that the last survey has found cancelled: singly, and by a filter."""
+        survey = self._history.surveys[-1]
+        for tree, status in survey.statuses.items():
+            if status is None or status.state != "cancelled" or not status.failed:
+                continue
+            for job in [job for job in tree.members if job.uuid and "failed" in survey.states.get(job, ())]:
+                with suppress(logmq.RequestError, *_UNKNOWN_OUTCOMES):
+                    tree.retried_member_count += await self._queue(job.call.queue).retry(job.uuid)
+            with suppress(*_UNKNOWN_OUTCOMES):
+                tree.retried_member_count += await self.mq.retry_jobs(tree=tree.root.uuid)
+            self._history.note(f"the operator has retried {tree.retried_member_count} members of {tree}", tree.root)
+
     async def _add_member(self, seconds: float) -> None:
         """A producer that is no member names the tree, which may have ended already."""
         if trees := self.trees():

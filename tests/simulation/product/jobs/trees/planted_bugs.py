@@ -18,6 +18,7 @@ from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.outcomes import Outcomes
 from logmq.broker.queues.intake.deduplication import Deduplication
 from logmq.broker.queues.state.trees import QueueTrees, Tally
+from logmq.broker.queues.tools.cancelled_members import CancelledMembers
 from logmq.broker.queues.trees.endings import Endings
 from logmq.broker.queues.trees.ledger import Ledger
 from logmq.broker.queues.trees.trees import Trees
@@ -201,6 +202,16 @@ def trees_share_their_ids(patch: Patch) -> None:
 )
 def later_arrivals_are_not_cancelled(patch: Patch) -> None:
     patch.setattr(Trees, "_cancel_arrivals", lambda *_: None)
+
+
+@planted(
+    "no_member_of_a_cancelled_tree_is_retried",
+    Node(children=(1,)),
+    Node(script=("reject",)),
+    operator=[Step(4, "cancel tree")],
+)
+def a_retry_overlooks_the_cancellation(patch: Patch) -> None:
+    patch.setattr(CancelledMembers, "_roots", lambda *_: {})
 
 
 @planted("a_last_step_ends_as_its_tree_does", Node(children=(1,)), Node(script=("reject",)))

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from functools import partial
 from typing import Any
 
 import pytest
@@ -16,7 +17,7 @@ from logmq.broker.queues.state.values import TreePart
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.tools import changing, tree_retries
 from logmq.broker.queues.trees import unread
-from logmq.errors import InvalidJobRequest, UnknownJob
+from logmq.errors import InvalidJobRequest, UnknownJob, WrongJobState
 from logmq.wire.jobs import JobState, Outcome
 from logmq.wire.trees import TreeCounts
 
@@ -275,9 +276,26 @@ async def test_a_cancelled_tree_loses_its_waiting_running_and_later_members(rig:
     assert (await forest.job(STEP)).is_cancelled
     with pytest.raises(InvalidJobRequest, match="was cancelled"):
         await forest.retry()
-    await rig.broker.queues.retry(GROUP, TOPIC, [failing.id])
+    with pytest.raises(InvalidJobRequest, match="was cancelled"):
+        await rig.broker.queues.retry(GROUP, TOPIC, [failing.id])
     assert await forest.run() == [4]
-    assert await forest.state() == ("cancelled", TreeCounts(cancelled=5))
+    assert await forest.state() == ("cancelled", TreeCounts(failed=1, cancelled=4))
+
+
+@on_both_engines_slowly
+async def test_a_tree_that_has_failed_since_it_was_seen_running_is_not_cancelled(rig: Rig) -> None:
+    forest = await Forest.on(rig)
+    cancel = partial(rig.broker.queues.trees.cancel, GROUP, uuid(ROOT), "running")
+    await forest.add(ROOT)
+    await forest.end(await forest.take(), Outcome.REJECT)
+    assert await forest.state() == ("failed", TreeCounts(failed=1))
+
+    with pytest.raises(WrongJobState, match="is failed instead of running"):
+        await cancel()
+    assert await forest.retry() == 1
+    assert (await cancel()).is_cancelled
+    assert await forest.state() == ("cancelled", TreeCounts(cancelled=1))
+    assert (await cancel()).is_cancelled  # as after a lost answer
 
 
 @on_one_broker

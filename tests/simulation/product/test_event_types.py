@@ -1,7 +1,8 @@
 """Handlers choose their types of event, and can be kept from ever going past one."""
 
+from collections.abc import Hashable
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal, NewType, Optional, Protocol, TypedDict, TypeVar
 
 import pytest
 from msgspec import defstruct
@@ -9,6 +10,7 @@ from pydantic import Field, create_model
 from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
 import logmq
+from logmq.api.task_queue.tombstones import allows_none
 
 
 @dataclass
@@ -71,6 +73,58 @@ async def test_a_handler_gets_only_its_types_or_is_refused(simulation: Simulatio
     await simulation.work(mq, timeout=1)
     assert shipped == [Paid()]
     assert (await mq.queue("shipping", orders).info()).failed == 0
+
+
+@on_one_broker
+async def test_a_handler_skips_tombstones_only_if_its_annotation_excludes_none(simulation: Simulation) -> None:
+    mq = simulation.client()
+    orders = mq.topic("orders", Paid)
+    skipping = {"value": Paid, "batch": list[Paid]}
+    getting = {"optional": Paid | None, "bare": None, "record": logmq.Record[Paid]}
+    getting |= {"optional batch": list[Paid | None], "bare batch": None, "record batch": list[logmq.Record[Paid]]}
+    handled = {name: [] for name in skipping | getting}
+
+    def define(name: str, annotation: object) -> None:
+        async def handle(event):
+            events = event if "batch" in name else [event]
+            handled[name] += [one.value if "record" in name else one for one in events]
+
+        handle.__annotations__ = {} if annotation is None else {"event": annotation}
+        orders.handler(name.replace(" ", "-"), name=name, batch_size=10 if "batch" in name else None)(handle)
+
+    for name, annotation in (skipping | getting).items():
+        define(name, annotation)
+    await orders.send_many([Paid(), None, Paid()], key="a")
+    await orders.send(None, key="b")
+    await simulation.work(mq, timeout=1)
+
+    for name, values in handled.items():
+        assert (values.count(Paid()), values.count(None)) == (2, 0 if name in skipping else 2), name
+        info = await mq.queue(name.replace(" ", "-"), orders).info()
+        assert (info.ready, info.delayed, info.failed) == (0, 0, 0), name
+
+
+class Row(TypedDict):
+    id: int
+
+
+class HasType(Protocol):
+    type: str
+
+
+class Printable(Protocol):
+    def __repr__(self) -> str: ...
+
+
+type Maybe[T] = T | None
+
+
+def test_which_annotations_allow_none() -> None:
+    allowing = [Any, object, Hashable, Printable, Maybe[Paid], Annotated[Paid | None, ""], Literal["a", None]]
+    allowing += [Optional[Paid], TypeVar("T"), TypeVar("T", bound=Paid | None), TypeVar("T", Paid, None)]  # noqa: UP045
+    excluding = [Paid | Moved, Row, HasType, bytes, float, dict[str, Any], list[None], Literal["a"]]
+    excluding += [Annotated[Paid, ""], NewType("Id", int), TypeVar("T", bound=Paid), TypeVar("T", Paid, Moved)]
+    assert list(filter(allows_none, allowing + excluding)) == allowing
 
 
 @pytest.mark.parametrize(

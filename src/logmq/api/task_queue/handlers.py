@@ -26,6 +26,7 @@ from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.definition import Definition
 from logmq.api.task_queue.options import TaskArguments, task_options
 from logmq.api.task_queue.task_client import TaskClient
+from logmq.api.task_queue.tombstones import allows_none
 from logmq.api.worker.options import checked_batching
 from logmq.api.worker.rules import JobRules
 from logmq.errors import NotAuthorized
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
 
 UNWANTED = object()
-"""Stands for an event whose type its handler has not chosen."""
+"""Stands for an event whose type its handler has not chosen, and for a tombstone that it cannot take."""
 
 _LISTS = (list, Sequence, Collection, Iterable)
 
@@ -86,7 +87,7 @@ class EventHandler(Definition):
         self._types = None if types is None else _chosen_types(types, codec)
         self._parameter = _event_parameter(function, self.name)
         with suppress(*UNRESOLVED):  # then the type is defined later, and a worker checks it at its start
-            self._takes_record(resolved(function, self._parameter))
+            self._parameters_for(resolved(function, self._parameter))
 
     def register(self) -> None:
         """Add it to its client. A function that is defined again replaces itself. Raises: ValueError."""
@@ -105,15 +106,22 @@ class EventHandler(Definition):
         except UNRESOLVED as error:
             subject = f"the parameter {self._parameter} of handler {self.name}"
             raise TypeError(f"the type of {subject} must exist at run time: {error}") from None
-        return _EventParameters(self.function, self.options.provided, takes_record=self._takes_record(annotation))
+        return self._parameters_for(annotation)
 
-    def _takes_record(self, annotation: Any) -> bool:
-        """Check the annotation of the event, and return whether it asks for whole messages. Raises: TypeError."""
+    def _parameters_for(self, annotation: Any) -> _EventParameters:
+        """Check the annotation of the event, and find out what the function takes. Raises: TypeError."""
         if self.batching is not None:
             annotation = self._item_type(annotation)
         takes_record = Record in (annotation, get_origin(annotation))
         self._check_type(next(iter(get_args(annotation)), Any) if takes_record else annotation)
-        return takes_record
+
+        if self._types is None:
+            takes_tombstones = takes_record or allows_none(annotation)
+        else:
+            takes_tombstones = isinstance(None, self._types)
+        return _EventParameters(
+            self.function, self.options.provided, takes_record=takes_record, takes_tombstones=takes_tombstones
+        )
 
     def _item_type(self, annotation: Any) -> Any:
         """The type of the events in a batch. Raises: TypeError."""
@@ -164,6 +172,8 @@ class EventHandler(Definition):
     def _event_in(self, message: Record[Any]) -> object:
         event = self._codec.typed(replace(message))
         value = event.value
+        if value is None and not self.signature.takes_tombstones:
+            return UNWANTED
         if self._types is not None and not isinstance(value, self._types):
             return UNWANTED
         return event if self.signature.takes_record else value
@@ -190,9 +200,12 @@ class EventHandler(Definition):
 class _EventParameters:
     """The parameters of a handler."""
 
-    def __init__(self, function: Callable[..., Any], provided: frozenset[str], *, takes_record: bool) -> None:
+    def __init__(
+        self, function: Callable[..., Any], provided: frozenset[str], *, takes_record: bool, takes_tombstones: bool
+    ) -> None:
         self.provided = provided
         self.takes_record = takes_record
+        self.takes_tombstones = takes_tombstones
         self._signature = signature_of(function)
 
     def by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Mapping[str, Any]:

@@ -1,14 +1,17 @@
 """Retention deletes all expired records and no others, on every engine."""
 
+from itertools import batched
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from tests.contract.stores import BACKENDS, Backend, Bench, append, make_backend
 
 from logmq.config import DAY, HOUR, Config
-from logmq.limits import MIB
+from logmq.limits import INDEX_INTERVAL, MIB
 from logmq.model import Format, TopicPartition
-from logmq.records.records import BatchRecord, encode
+from logmq.records.batches import headers
+from logmq.records.records import BatchRecord, decode_from, encode
 from logmq.storage.engine import Append, Appended, LogStore
 
 T0 = TopicPartition("t", 0)
@@ -95,10 +98,10 @@ async def test_retention_bytes_is_exceeded_by_at_most_a_quarter(backend: Backend
 FORMATS = pytest.mark.parametrize("format", list(Format))
 
 
-async def put(bench: Bench, store: LogStore) -> int:
+async def put(bench: Bench, store: LogStore, plain_size: int = 96) -> int:
     """A record as a client on the same machine makes it; returns its offset."""
     plain = bench.specs[0].format is Format.PLAIN
-    (result,) = await store.append([append(T0, b"x" * 96) if plain else dated(bench.clock.now_ms())])
+    (result,) = await store.append([append(T0, b"x" * plain_size) if plain else dated(bench.clock.now_ms())])
     assert isinstance(result, Appended)
     return result.first_offset
 
@@ -155,3 +158,80 @@ async def test_records_expire_after_the_date_was_set_back(backend: Backend, benc
         assert store.bounds(T0).log_start_offset == last
         await pass_time(bench, store, 5 * DAY)
         assert store.bounds(T0).log_start_offset == store.bounds(T0).high_watermark
+
+
+def start_of(store: LogStore) -> int:
+    return store.bounds(T0).log_start_offset
+
+
+async def set_retention(bench: Bench, store: LogStore, retention_ms: int) -> None:
+    spec = bench.specs[0]
+    bench.specs[0] = replace(spec, settings=replace(spec.settings, retention_ms=retention_ms))
+    await store.configure([bench.specs[0]])
+
+
+@pytest.mark.parametrize("batch_size", [1, 7, 20])
+async def test_an_import_loses_its_expired_records_whenever_the_oldest_is_a_quarter_too_old(
+    backend: Backend, bench: Bench, batch_size: int
+) -> None:
+    """The twenty days are in one segment or extent. Its rest is not copied for each record that expires."""
+    times = [NOW_MS - days * DAY + 12 * HOUR for days in range(20, 0, -1)]
+    bench.spec("t", format=Format.BATCH)
+    async with backend.open(bench) as store:
+        await store.append([dated(*some) for some in batched(times, batch_size, strict=False)])
+        await pass_time(bench, store, HOUR)
+        await set_retention(bench, store, 7 * DAY)
+        await pass_time(bench, store, HOUR)
+        assert start_of(store) == 13
+        await pass_time(bench, store, 2 * DAY)
+        assert start_of(store) == 13
+    async with backend.open(bench) as store:
+        await pass_time(bench, store, HOUR)
+        assert start_of(store) == 13
+        await pass_time(bench, store, 6 * HOUR)
+        assert start_of(store) == 15
+        data = (await store.read(T0, 15, MIB)).data
+        kept = [record for position, _ in headers(data) for record in decode_from(data[position:], 15, MIB)]
+        assert [record.timestamp_ms for record in kept] == times[15:]
+
+
+@pytest.mark.parametrize("kept", [NOW_MS - DAY, -1], ids=["recent", "undated"])
+async def test_a_record_that_has_not_expired_keeps_older_ones_after_it(
+    backend: Backend, bench: Bench, kept: int
+) -> None:
+    old_ms = NOW_MS - 20 * DAY
+    bench.spec("t", format=Format.BATCH, retention_ms=7 * DAY)
+    async with backend.open(bench) as store:
+        await store.append([dated(old_ms), dated(kept), dated(old_ms, NOW_MS)])
+        await pass_time(bench, store, HOUR)
+        assert start_of(store) == 1
+
+
+async def test_a_hold_keeps_the_expired_records_of_an_import(backend: Backend, bench: Bench) -> None:
+    bench.spec("t", format=Format.BATCH, retention_ms=7 * DAY)
+    async with backend.open(bench) as store:
+        for held, start in [(0, 0), (2, 2), (None, 3)]:
+            store.hold_back(lambda _, held=held: held)
+            if held == 0:
+                await store.append([dated(*[NOW_MS - 20 * DAY] * 3, NOW_MS)])
+            await pass_time(bench, store, HOUR)
+            assert start_of(store) == start
+
+
+@FORMATS
+async def test_records_from_before_a_jump_of_the_clock_are_not_cut_off_their_segment(
+    backend: Backend, bench: Bench, format: Format
+) -> None:
+    """Their own dates and their entries in the index look fifteen days older than they are."""
+    bench.clock.wrong_by_ms = -15 * DAY
+    bench.spec("t", format=format)
+    async with backend.open(bench) as store:
+        for wrong_by_ms in (-15 * DAY, -15 * DAY, 0, 0):
+            bench.clock.wrong_by_ms = wrong_by_ms
+            await store.maintain()
+            await put(bench, store, plain_size=INDEX_INTERVAL)
+            await pass_time(bench, store, HOUR)
+    async with backend.open(bench) as store:
+        await set_retention(bench, store, 7 * DAY)
+        await pass_time(bench, store, 6 * DAY)
+        assert start_of(store) == 0

@@ -58,6 +58,7 @@ from logmq.model import Format
 from logmq.records.checksum import crc32c
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.engine import Appended, ProducerBatch
+from logmq.storage.expiry import ClockJumps
 from logmq.storage.producers import Remembered
 from logmq.storage.transactions import LogTransactions
 
@@ -290,6 +291,8 @@ class LogSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """The index of the records before `extents`; always None in format 2."""
     label: LogLabel | None = None
     """The log's label; None in objects of older versions, and then until the log's next records."""
+    clock_jumps: ClockJumps | None = None
+    """How the clock was set forward since the log has had records; None if it was not. Older versions ignore it."""
 
 
 class LaneSnapshot(msgspec.Struct, frozen=True, array_like=True):

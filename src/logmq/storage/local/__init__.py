@@ -11,6 +11,7 @@ commit.py, committer.py           group commit: journal, sync, write, publish; w
 checkpoint.py, checkpointer.py    where each log ended at some commit, so that journal files can be reused
 recovery/                         opening a directory
 retention.py, verify.py           finding expired segments; checking all stored data
+overdue.py, jump_note.py          finding the expired records in a segment that stays; how the clock was set forward
 compaction/                       rewriting the segments of compacted topics
 erasure.py                        removing deleted records from the journal, and from the segment in which a log
                                   starts

@@ -22,7 +22,7 @@ _SQLITE_FILES = (names.META, f"{names.META}-wal", f"{names.META}-shm", f"{names.
 _USED_NAMES = frozenset({
     names.BACKUP, names.CHECKPOINT, names.CHECKPOINT_NEW, names.COMPACTED, names.COMPACTED_NEW, names.COMPACTION,
     names.COMPACTION_RECORDS, names.COMPACTION_BOUNDARIES, names.DATE, names.MIRROR_NEW, names.RESERVE, names.RESTORING,
-    names.SEAL, names.UNCONFIRMED, *_SQLITE_FILES,
+    names.SEAL, names.UNCONFIRMED, names.DATE_JUMPS, *_SQLITE_FILES,
 })  # fmt: skip
 
 

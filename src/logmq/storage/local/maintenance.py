@@ -96,7 +96,7 @@ class LocalMaintenance:
         self._retention_due = clock.monotonic()
         self._drops_due = clock.monotonic()
         self._drop_backoff = Backoff(2.0, DROP_RETRY_MAX_S)
-        self.retention = Retention(recovered.logs, commits, clock, config.retention_check_interval_ms, self)
+        self.retention = Retention(files, recovered.logs, commits, clock, config.retention_check_interval_ms, self)
         self.erasure = LocalErasure(files, recovered.logs, commits, clock, config.checkpoint_interval_ms, self)
         self._compaction: LocalCompaction | None = None
         self._boot = date_note.boot_id()

@@ -4,8 +4,8 @@ A segment is too old when its newest record is. So that this is soon after the o
 segment when the last one has a certain age. A full one is closed by the next append (`PartitionLog.place`), or here
 if the log is compacted.
 
-A segment from before `retention.bytes` was lowered can be far too large. Then the log's start moves into it, and
-erasure frees the space.
+A segment from before a limit was lowered can be far too large, or begin with records that are far too old, as can that
+of an import. Then the log's start moves into it, and erasure frees the space.
 
 All logs are checked from time to time. Those that would exceed their retention by much until then are checked more
 often: they keep records for seconds only, or have received more than they may keep.
@@ -25,7 +25,10 @@ from logmq.limits import RETAINED_SEGMENT_SIZE_MIN, RETAINED_SEGMENTS
 from logmq.model import Format, TopicPartition
 from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.storage.engine import unheld_end
+from logmq.storage.expiry import Cutoffs, DatedOffset
+from logmq.storage.local import jump_note, overdue
 from logmq.storage.local.commit import Commits
+from logmq.storage.local.files import Files
 from logmq.storage.local.index import IndexDamaged
 from logmq.storage.local.log import PartitionLog
 from logmq.storage.local.segment import Segment
@@ -46,6 +49,8 @@ class RetentionHost(Protocol):
     """What retention needs from the rest of the background work."""
 
     problems: Problems
+    lock: asyncio.Lock
+    """Held by whoever changes segments, and during a checkpoint."""
 
     def held_from(self, partition: TopicPartition, /) -> int | None:
         """The offset from which retention must keep a partition's records; None if it need not keep any."""
@@ -57,6 +62,10 @@ class RetentionHost(Protocol):
 
     async def between_checkpoints[T](self, function: Callable[[], T], /) -> T:
         """Run `function` on the commit thread while no checkpoint is in progress. Raises: what it raises."""
+        ...
+
+    async def in_thread[T](self, function: Callable[..., T], /, *arguments: object) -> T:
+        """Run `function` on a work thread. Raises: what it raises, Unavailable."""
         ...
 
     async def trim(self, log: PartitionLog, offset: int, /) -> None:
@@ -73,6 +82,7 @@ class Retention:
 
     def __init__(
         self,
+        files: Files,
         logs: Mapping[TopicPartition, PartitionLog],
         commits: Commits,
         clock: Clock,
@@ -80,6 +90,7 @@ class Retention:
         maintenance: RetentionHost,
     ) -> None:
         """`interval_ms` is the time between two calls of `check_all`."""
+        self._files = files
         self._logs = logs
         self._commits = commits
         self._clock = clock
@@ -90,6 +101,10 @@ class Retention:
         """Logs that cannot wait for the next `check_all`, and when they are due."""
         self._limited: dict[PartitionLog, None] = {}
         """Logs with a limit to their size."""
+        self._oldest: dict[PartitionLog, DatedOffset] = {}
+        """For logs with a limit to their age, the start at which they were last read."""
+        self._jumps = jump_note.read(files)
+        self._noted_jumps = self._jumps
 
     def watch(self, logs: Iterable[PartitionLog]) -> None:
         """Apply the settings of these logs, which are new or have changed."""
@@ -100,6 +115,8 @@ class Retention:
         """Delete what has expired in any log."""
         self._urgent.clear()
         self._limited.clear()
+        self._oldest = {log: oldest for log, oldest in self._oldest.items() if self._is_open(log)}
+        await self._note_jumps()
         for number, log in enumerate(list(self._logs.values())):
             if number % _LOGS_AT_ONCE == _LOGS_AT_ONCE - 1:
                 await asyncio.sleep(0)
@@ -120,6 +137,9 @@ class Retention:
         appends and of other segments follow with the next checkpoint.
         """
         self._started_ms += change_ms
+        self._jumps = self._jumps.after(change_ms, self._clock.now_ms())
+        await self._note_jumps()
+
         # Logs with retention come first, since wrong times can cost them records.
         for log in sorted(self._logs.values(), key=lambda log: not log.spec.settings.has_retention):
             for segment in log.segments:
@@ -128,6 +148,18 @@ class Retention:
                 except (IndexDamaged, OSError) as error:
                     reason = {"partition": str(log.spec.partition), "reason": str(error)}
                     _log.warning("cannot adjust a segment's timestamps to the new clock", extra=reason)
+
+    async def _note_jumps(self) -> None:
+        """Store how the clock was set forward, unless that is stored already."""
+        jumps = self._jumps
+        if jumps != self._noted_jumps:
+            with suppress(OSError):  # the disk may be full, and the next `check_all` tries again
+                await self._maintenance.between_checkpoints(partial(jump_note.write, self._files, jumps))
+                self._noted_jumps = jumps
+
+    def _is_open(self, log: PartitionLog) -> bool:
+        """Whether a log has been neither dropped nor replaced."""
+        return self._logs.get(log.spec.partition) is log
 
     def _schedule(self, log: PartitionLog, due_s: float) -> None:
         settings = log.spec.settings
@@ -145,9 +177,8 @@ class Retention:
         partition = str(log.spec.partition)
         try:
             start = await self._maintenance.between_checkpoints(partial(self._first_kept_offset, log))
-            if start > log.log_start_offset:
-                await self._maintenance.trim(log, start)
-                _log.log(level, "retention", extra={"partition": partition, "log_start_offset": start})
+            await self._trim(log, start, level)
+            await self._trim(log, await self._start_without_overdue(log), level)
             self._maintenance.problems.clear(ProblemKind.RETENTION, partition)
         except UnknownTopic:
             self._urgent.pop(log, None)  # dropped in the meantime
@@ -160,6 +191,42 @@ class Retention:
             message = f"cannot delete expired records of {partition}: {error}"
             self._maintenance.report_problem(ProblemKind.RETENTION, log, message)
 
+    async def _trim(self, log: PartitionLog, start: int, level: int) -> None:
+        if start > log.log_start_offset:
+            await self._maintenance.trim(log, start)
+            _log.log(level, "retention", extra={"partition": str(log.spec.partition), "log_start_offset": start})
+
+    async def _start_without_overdue(self, log: PartitionLog) -> int:
+        """Where a log has to start inside its first segment; unchanged unless its first record is overdue.
+
+        Raises: IndexDamaged, OSError, Unavailable.
+        """
+        async with self._maintenance.lock:
+            start = log.log_start_offset
+            settings = log.spec.settings
+            if settings.retention_ms is None or not settings.may_delete or not self._is_open(log):
+                return start
+            if self._unheld_end(log) <= start:
+                return start
+            cutoffs = Cutoffs.of(settings.retention_ms, self._clock.now_ms(), self._jumps)
+
+            oldest = self._oldest.get(log)
+            if oldest is None or oldest.offset != start:
+                oldest = DatedOffset(start, await self._maintenance.in_thread(overdue.oldest_ms, log))
+                self._oldest[log] = oldest
+            if oldest.time_ms >= cutoffs.overdue_ms:
+                return start
+
+            del self._oldest[log]  # even if the start stays, as when compaction has removed that record
+            kept = await self._maintenance.in_thread(overdue.first_unexpired_offset, log, cutoffs.expired_ms)
+            if log.spec.settings != settings:  # the retention may have been raised during the reads
+                return start
+            return min(kept, self._unheld_end(log))
+
+    def _unheld_end(self, log: PartitionLog) -> int:
+        """The offset from which unfinished jobs and open transactions keep their records, however old those are."""
+        return unheld_end(self._maintenance.held_from, log.spec.partition, log.stable_end)
+
     def _may_end_segment(self, log: PartitionLog) -> bool:
         """Whether the last segment may be too old; for a log without retention, and without reading its index."""
         if log.segments[-1].began_s is None:
@@ -169,7 +236,7 @@ class Retention:
     # -- on the commit thread ----------------------------------------------------------------------------------------
 
     def _first_kept_offset(self, log: PartitionLog) -> int:
-        if self._logs.get(log.spec.partition) is not log:
+        if not self._is_open(log):
             raise UnknownTopic(log.spec.partition.topic)
         now_ms = self._clock.now_ms()
         has_retention = log.spec.settings.has_retention
@@ -182,8 +249,7 @@ class Retention:
         if not has_retention:
             return log.log_start_offset
 
-        # Unfinished jobs and open transactions keep their records, however old they are.
-        end = unheld_end(self._maintenance.held_from, log.spec.partition, log.stable_end)
+        end = self._unheld_end(log)
         return min(first_kept_offset(log, now_ms), end)
 
     def _move_segment(self, log: PartitionLog, segment: Segment, change_ms: int) -> None:
@@ -191,7 +257,7 @@ class Retention:
 
         Raises: IndexDamaged, OSError.
         """
-        if self._logs.get(log.spec.partition) is not log or not log.has_segment(segment):
+        if not self._is_open(log) or not log.has_segment(segment):
             return  # deleted or converted in the meantime, so its file names may belong to another log
         now_ms = self._clock.now_ms()
         if segment is log.segments[-1]:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
-from tests.contract.batch_appends import batch
 from tests.contract.stores import Bench, SimulatedBackend, append
+from tests.contract.test_store_retention import dated
 
 from logmq.config import DAY, HOUR
 from logmq.limits import INDEX_INTERVAL
@@ -158,8 +158,8 @@ async def test_a_record_from_the_future_is_no_change_of_the_date(boot: Callable[
     bench.spec("t", format=Format.BATCH, retention_ms=7 * DAY)
     other = bench.spec("other", format=Format.BATCH).partition
     async with backend.open(bench) as store:
-        await store.append([replace(batch(1), timestamp_ms=NOW_MS + HOUR // 2)])
-        await store.append([replace(batch(1), partition=other, timestamp_ms=NOW_MS + 30 * DAY)])
+        await store.append([dated(NOW_MS + HOUR // 2)])
+        await store.append([replace(dated(NOW_MS + 30 * DAY), partition=other)])
     boot("second")
     async with backend.open(bench) as store:
         await store.maintain()
@@ -187,3 +187,22 @@ async def test_a_date_that_was_set_is_in_the_files() -> None:
         bench.clock.ms += 6 * DAY + 12 * HOUR
         await store.maintain()
         assert 0 < store.bounds(T0).log_start_offset < store.bounds(T0).high_watermark
+
+
+async def test_a_lower_retention_applies_inside_the_segment_of_a_plain_log() -> None:
+    """Each entry of the index tells when the records before it have arrived."""
+    bench, backend = Bench(), SimulatedBackend(seed=1)
+    bench.clock.ms = NOW_MS
+    bench.spec("t", segment_ms=30 * DAY)
+    async with backend.open(bench) as store:
+        for _ in range(20):
+            bench.clock.ms += DAY
+            await put(store, INDEX_INTERVAL - 4)
+
+    bench.specs.clear()
+    bench.spec("t", retention_ms=7 * DAY)
+    async with backend.open(bench) as store:
+        for passing_ms, deleted_count in [(HOUR, 13), (2 * DAY, 13), (DAY, 16)]:
+            bench.clock.ms += passing_ms
+            await store.maintain()
+            assert store.bounds(T0).log_start_offset == INDEX_INTERVAL * deleted_count

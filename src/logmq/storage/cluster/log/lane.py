@@ -24,6 +24,7 @@ from logmq.storage.cluster.formats import (
 )
 from logmq.storage.compaction.due import Compacted
 from logmq.storage.engine import Appended, ProducerBatch
+from logmq.storage.expiry import NO_JUMPS, ClockJumps
 from logmq.storage.producers import Producers
 
 
@@ -52,6 +53,8 @@ class LaneLog:
     erasure_end: int = 0
     """Erasure has moved what it could before this offset. It is not stored."""
     label: LogLabel | None = None
+    clock_jumps: ClockJumps | None = None
+    """How the clock was set forward, which the times in the index have followed, but not those in the records."""
 
     @property
     def paged_totals(self) -> Totals:
@@ -131,6 +134,7 @@ class LaneLog:
         self.last_append_ms = max(latest_ms, moved_date(self.last_append_ms, change_ms, now_ms))
         if self.compacted is not None:
             self.compacted = self.compacted.moved(change_ms)
+        self.clock_jumps = (self.clock_jumps or NO_JUMPS).after(change_ms, now_ms)
 
     def trim(self, offset: int) -> None:
         """Forget the records before `offset`."""
@@ -235,6 +239,7 @@ class Lane:
                 log_id, log.start_offset, log.next_offset, log.last_append_ms, list(log.extents),
                 [(number, epoch, list(batches)) for number, epoch, batches in log.producers.rows()],
                 log.producers.transactions, log.producers.decisions(), log.compacted, log.paged, log.label,
+                log.clock_jumps,
             )
             for log_id, log in self.logs.items()
         ]  # fmt: skip
@@ -303,5 +308,6 @@ def lane_from(snapshot: LaneSnapshot) -> Lane:
         log.producers.transactions = one.transactions
         log.compacted = one.compacted
         log.label = one.label
+        log.clock_jumps = one.clock_jumps
         lane.logs[one.log_id] = log
     return lane

@@ -2,6 +2,7 @@
 
 maintenance.py       writes checkpoints, and schedules retention, merging and garbage collection
 retention.py         decides where a log has to start
+overdue.py           finds the expired records at the beginning of an extent that stays
 segments.py          merges small extents into segments
 compaction.py        replaces records of compacted topics
 erasure.py           moves live records out of objects that may also have deleted ones

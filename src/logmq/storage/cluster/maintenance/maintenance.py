@@ -30,7 +30,7 @@ from logmq.storage.cluster.formats import (
     encode_snapshot,
     lane_of,
 )
-from logmq.storage.cluster.log.lane import Lane
+from logmq.storage.cluster.log.lane import Lane, LaneLog
 from logmq.storage.cluster.log.names import ObjectWriter
 from logmq.storage.cluster.log.pages import Pages
 from logmq.storage.cluster.log.paging import Paging
@@ -38,6 +38,7 @@ from logmq.storage.cluster.log.partitions import Partitions
 from logmq.storage.cluster.log.pipeline import Pipeline
 from logmq.storage.cluster.maintenance import garbage
 from logmq.storage.cluster.maintenance.collector import Collector
+from logmq.storage.cluster.maintenance.overdue import OverdueRecords
 from logmq.storage.cluster.maintenance.retention import retained_from
 from logmq.storage.cluster.maintenance.segments import SegmentMerge, is_small
 from logmq.storage.cluster.metadata.doubts import Confirmation
@@ -82,6 +83,7 @@ class ClusterMaintenance:
         self.paging = Paging(pages, self.writer)
         self.collector = Collector(leadership.kv, objects, pages, clock)
         self._confirmation = Confirmation(leadership.kv, metrics.problems, clock, config.cluster_resume_retention_ms)
+        self._overdue = OverdueRecords(objects, partitions.cache)
         self._partitions = partitions
         self._leadership = leadership
         self._pipeline = pipeline
@@ -184,16 +186,20 @@ class ClusterMaintenance:
 
     async def _retain(self) -> None:
         expired: list[tuple[LogSpec, int]] = []
+        others: list[tuple[LogSpec, LaneLog]] = []  # their first extents stay, but may begin with expired records
         for spec in self._partitions.specs():
             if spec.settings.has_retention and self._pipeline.is_open(lane_of(spec.log_id)):
                 log = self._partitions.log(spec)
                 start = await retained_from(self.paging.pages, log, spec.settings, self._clock.now_ms())
                 if start > log.start_offset:
                     expired.append((spec, start))
+                elif unheld_end(self.held_from, spec.partition, log.stable_end) > start:
+                    others.append((spec, log))
+        expired += await self._overdue.new_starts(others, self._clock.now_ms())
 
         trims: dict[int, int] = {}
         for spec, start in expired:
-            # While pages were read, the lane may have been handed over, or the retention raised.
+            # During the reads, the lane may have been handed over, or the retention raised.
             if self._pipeline.is_open(lane_of(spec.log_id)) and self._partitions.get(spec.partition) == spec:
                 log = self._partitions.log(spec)
                 end = unheld_end(self.held_from, spec.partition, log.stable_end)

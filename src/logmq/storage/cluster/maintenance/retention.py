@@ -1,4 +1,4 @@
-"""Where a log has to start according to its retention by age and size. Extents expire as a whole."""
+"""Where a log has to start according to its retention by age and size, in whole extents. See also overdue.py."""
 
 from logmq.model import TopicSettings
 from logmq.storage.cluster.formats import Page

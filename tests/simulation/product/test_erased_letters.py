@@ -1,4 +1,4 @@
-"""The automatic dead letter of a task's job is erased once the job has ended, and never before."""
+"""The automatic dead letter of a task's job or a handler's event is erased once the job has ended, and never before."""
 
 import asyncio
 import json
@@ -17,6 +17,7 @@ from logmq.broker.queues.letters import erasure
 from logmq.broker.queues.state.changes import Deleted, LettersCopied
 from logmq.config import kinds
 from logmq.errors import Unavailable
+from logmq.storage.sole_member import SoleMember
 
 TOPIC = "shop.queue.default"
 LETTERS = f"dlq.{TOPIC}.shop"
@@ -43,9 +44,9 @@ async def end_all(simulation: Simulation, outcome: str, topic: str = TOPIC) -> l
     return names
 
 
-async def change(simulation: Simulation, action: str, *offsets: int, topic: str = TOPIC) -> None:
+async def change(simulation: Simulation, action: str, *offsets: int, topic: str = TOPIC, **options) -> None:
     async with simulation.client() as mq:
-        await getattr(mq.queue("shop", topic), action)(*[f"0-{offset}" for offset in offsets])
+        await getattr(mq.queue("shop", topic), action)(*[f"0-{offset}" for offset in offsets], **options)
 
 
 async def letters(simulation: Simulation, topic: str = LETTERS) -> list[str]:
@@ -118,8 +119,8 @@ async def test_only_the_letters_of_a_task_queue_s_own_jobs_go(simulation):
     assert await letters(simulation, "dlq.orders.shop") == ["event"]
 
 
-def served_queue(simulation: Simulation):
-    return simulation.hosts[0].broker.queues.coordinators.of("shop").find("shop", TOPIC)
+def served_queue(simulation: Simulation, topic: str = TOPIC):
+    return simulation.hosts[0].broker.queues.coordinators.of("shop").find("shop", topic)
 
 
 @on_one_broker(**SETTINGS)
@@ -134,9 +135,9 @@ async def test_a_letter_is_found_although_it_is_copied_during_the_read(simulatio
     assert (found[0].offset, b"failed" in found[0].value) == (2, True)
 
 
-async def restart_after(simulation: Simulation, *changes: Deleted | LettersCopied) -> None:
+async def restart_after(simulation: Simulation, *changes: Deleted | LettersCopied, topic: str = TOPIC) -> None:
     """Store changes that give the queue the state that damage to its rows would leave, and start the broker again."""
-    log = served_queue(simulation).queue.log
+    log = served_queue(simulation, topic).queue.log
 
     async def store() -> None:
         for one in changes:
@@ -216,6 +217,85 @@ async def test_many_failed_jobs_are_not_copied_for_each_job_that_ends(simulation
 
     await pass_minutes(simulation, 10)
     assert "cancelled" not in await letters(simulation)
+
+
+EVENT_LETTERS = "dlq.orders.shop"
+
+
+async def handle(simulation: Simulation, *new: str, succeeds: bool = False) -> list[str]:
+    """Send events with these names, and run a handler that has one attempt. Returns the names that it has got."""
+    names = []
+    async with simulation.client() as mq:
+        orders = mq.topic("orders", dict)
+
+        @orders.handler("shop", name="ship", max_attempts=1)
+        async def ship(event: dict) -> None:
+            names.extend(event["args"])
+            assert succeeds
+
+        for name in new:
+            await orders.send({"args": [name]}, key="k")
+        await simulation.work(mq, timeout=1)
+    await succeed(simulation, "DELETE", "/topics/orders/records")
+    return names
+
+
+@on_either_engine(**SETTINGS)
+async def test_the_letter_of_a_handler_s_event_goes_when_the_event_is_done_or_cancelled(simulation):
+    await handle(simulation, "failed", "done", "cancelled")
+    await change(simulation, "retry", 1, topic="orders", out_of_order=True)
+    assert await handle(simulation, succeeds=True) == ["done"]
+    await change(simulation, "cancel", 2, topic="orders")
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation, EVENT_LETTERS) == ["failed"]
+
+    await simulation.stop_all_brokers(1, "kill")
+    await change(simulation, "retry", 0, topic="orders", out_of_order=True)
+    assert await handle(simulation, succeeds=True) == ["failed"]
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation, EVENT_LETTERS) == []
+
+    await succeed(simulation, "DELETE", "/topics/orders")
+    assert (await simulation.http("GET", f"/topics/{EVENT_LETTERS}")).status == 404
+
+
+@on_one_broker(**SETTINGS)
+async def test_a_handler_s_letters_from_before_the_upgrade_stay(simulation, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(SoleMember, "has_previous_protocol", True)
+        await handle(simulation, "earlier")
+    await handle(simulation, "later")
+    await change(simulation, "cancel", 0, 1, topic="orders")
+    await pass_minutes(simulation, 2)
+    assert await letters(simulation, EVENT_LETTERS) == ["earlier"]
+
+
+@on_one_broker(**SETTINGS)
+async def test_the_letters_of_events_that_a_handler_s_queue_has_forgotten_stay(simulation):
+    """The lost state also had the name of the handler."""
+    await handle(simulation, "forgotten")
+    await restart_after(simulation, Deleted(served_queue(simulation, "orders").queue.state.number), topic="orders")
+    await asyncio.sleep(1)
+    await simulation.stop_all_brokers(1)
+
+    await handle(simulation, "cancelled")
+    await change(simulation, "cancel", 1, topic="orders")
+    await pass_minutes(simulation, 3)
+    assert await letters(simulation, EVENT_LETTERS) == ["forgotten"]
+
+
+@on_one_broker(**SETTINGS)
+async def test_a_handler_s_queue_that_has_forgotten_a_copy_finds_it_again(simulation):
+    await handle(simulation, "failed", "cancelled")
+    state = served_queue(simulation, "orders").queue.state
+    [destination] = state.partitions[0].buried
+    await change(simulation, "cancel", 1, topic="orders")
+    await pass_minutes(simulation, 2)
+
+    await restart_after(simulation, LettersCopied(state.number, 0, (destination, {0: 0})), topic="orders")
+    await pass_minutes(simulation, 1)
+    await change(simulation, "retry", 0, topic="orders", out_of_order=True)
+    assert await handle(simulation, succeeds=True) == ["failed"]
 
 
 def announce_copies(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:

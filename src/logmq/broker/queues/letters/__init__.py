@@ -1,6 +1,7 @@
 """Dead letters.
 
-erasure.py         erases the letters of tasks' jobs that have ended
+erasure.py         erases the letters of the jobs and events that have ended
+forgetting.py      knows since when a queue has forgotten no job, which erasure needs
 dead_letters.py    moves failed jobs to the dead-letter topic, exactly once
 ownership.py       stores which dead-letter topics a queue owns
 letter_lookup.py   finds the dead letter of a job again

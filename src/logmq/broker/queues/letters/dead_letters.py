@@ -28,6 +28,7 @@ from logmq.broker.queues.core.key_order import Keys
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.intake.damage import Damage
+from logmq.broker.queues.letters.forgetting import begin_noting_losses
 from logmq.broker.queues.letters.letter_lookup import HEADER_PREFIX, LetterLookup, header, job_headers
 from logmq.broker.queues.letters.letter_topics import is_name_taken, settings_for
 from logmq.broker.queues.letters.ownership import store_ownership
@@ -206,6 +207,7 @@ class DeadLetters:
 
         target = await self._open_target(name)
         await store_ownership(self._queue, name)
+        await begin_noting_losses(self._queue)
 
         refusal = None  # the error for a letter that has to stay behind; the others are still moved
         is_throttled = False

@@ -1,4 +1,4 @@
-"""Erases the automatic dead letters of tasks' jobs that have been cancelled or are done.
+"""Erases the automatic dead letters of tasks' jobs and handlers' events that have been cancelled or are done.
 
 A log can lose only its beginning. So the letters that have to stay, up to the last one that can go, are copied to the
 end of the log, a batch at a time:
@@ -8,8 +8,7 @@ end of the log, a batch at a time:
     3. trim the log             once that, and the ends of the other jobs, are durable
 
 A crash in between leaves a job with two letters, of which later rounds keep the newer. Whether a letter can go follows
-from its headers and the queue's state. After a loss of that state, a forgotten job looks like a job that has ended, so
-the queue's entry keeps the time of the loss, and earlier letters stay.
+from its headers and the queue's state. The letters from before a loss of that state stay, see forgetting.py.
 
 A *round* is one pass through the dead-letter topic. A job *gives up* its letter when it ends, or gets a newer letter.
 """
@@ -25,12 +24,12 @@ from logmq.broker.consuming.records import RecordPage, size_of
 from logmq.broker.queue_topics import automatic_letter_topic
 from logmq.broker.queues.core.holds import may_delete
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.forgetting import forgot_ms, notes_losses
 from logmq.broker.queues.letters.letter_lookup import all_letter_lists, job_of, place_of
 from logmq.broker.queues.letters.letter_topics import is_named_by_a_group
 from logmq.broker.queues.state.changes import Buried, LettersCopied
 from logmq.broker.queues.state.job_list import packed_count
 from logmq.broker.queues.state.values import Destination
-from logmq.config.groups import is_task_queue
 from logmq.errors import LogMQError, Unavailable
 from logmq.limits import DEAD_LETTERS_AT_ONCE, READ_SIZE
 from logmq.model import TopicPartition
@@ -59,8 +58,8 @@ class LetterErasure:
     def __init__(self, queue: Queue, lock: asyncio.Lock) -> None:
         """`lock` is held by whoever changes failed jobs.
 
-        If a queue of tasks was loaded with a problem in `_DOUBTS`, a round starts at once, to store the time of that
-        loss.
+        If a queue that notes its losses was loaded with a problem in `_DOUBTS`, a round starts at once, to store the
+        time of that loss.
         """
         self._queue = queue
         self._state = queue.state
@@ -78,7 +77,7 @@ class LetterErasure:
         """When the last round began, and how much later the next round may begin."""
         queue.owner.after(Buried, self._count_buried)
 
-        has_doubts = not _DOUBTS.isdisjoint(queue.problems) and is_task_queue(self._state.group, self._state.topic)
+        has_doubts = not _DOUBTS.isdisjoint(queue.problems) and notes_losses(queue)
         self._loss_ms = self._context.clock.now_ms() if has_doubts else 0
         """When the queue was loaded, if it may have forgotten jobs then; otherwise 0."""
         if has_doubts:
@@ -111,12 +110,12 @@ class LetterErasure:
     def _destination(self) -> Destination | None:
         """Partition 0 of the queue's automatic dead-letter topic, or None if its letters may not be erased.
 
-        They may be only for a queue of tasks, if the topic has neither retention nor compaction, no queue reads it, and
-        no other group owns it.
+        They may be only for a queue of tasks or of a handler, if the topic has neither retention nor compaction, no
+        queue reads it, and no other group owns it.
         """
         group = self._state.group
         source = self._state.topic
-        if not is_task_queue(group, source):
+        if not notes_losses(self._queue):
             return None
         registry = self._context.registry
         if (entry := registry.of_group(group).get(source)) is None:
@@ -138,7 +137,7 @@ class LetterErasure:
         self._pause_s = _PAUSE_S
         released_count = self._released_count()
         with suppress(LogMQError):  # `_settled_count` stays as it is, so `tidy` starts another round
-            if self._loss_ms > self._stored_loss_ms():
+            if self._loss_ms > forgot_ms(self._queue):
                 await self._context.registry.update(self._state.group, self._state.topic, forgot_ms=self._loss_ms)
             if (first := self._destination()) is None:
                 return
@@ -147,11 +146,6 @@ class LetterErasure:
                 if not await self._erase_in(first._replace(partition=index)):
                     return
             self._settled_count = released_count
-
-    def _stored_loss_ms(self) -> int:
-        """When the queue may last have forgotten jobs, according to its entry; 0 if it never has."""
-        entry = self._context.registry.of_group(self._state.group).get(self._state.topic)
-        return 0 if entry is None else entry.forgot_ms
 
     async def _erase_in(self, destination: Destination) -> bool:
         """Erase what can go from one partition. Returns False if a later round has to go on. Raises: LogMQError."""
@@ -219,7 +213,7 @@ class LetterErasure:
         That holds for the jobs from before the queue was created again, lost its state, or had its offsets moved.
         """
         # A queue's version is the time at which it was created, or its offsets were last moved.
-        is_earlier = letter.timestamp_ms < max(self._state.version, self._stored_loss_ms())
+        is_earlier = letter.timestamp_ms < max(self._state.version, forgot_ms(self._queue))
         return None if is_earlier else job_of(letter, self._state)
 
     def _can_go(self, letter: BatchRecord) -> bool:

@@ -17,12 +17,12 @@ from typing import NamedTuple
 from logmq.broker.consuming.reading import find_records
 from logmq.broker.queues.core.holds import may_delete
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.letters.forgetting import notes_losses
 from logmq.broker.queues.state.changes import LettersCopied
 from logmq.broker.queues.state.job_list import NEVER, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.values import Destination
-from logmq.config.groups import is_task_queue
 from logmq.errors import UnknownTopic
 from logmq.limits import READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
@@ -222,7 +222,7 @@ class LetterLookup:
         the state its last rows, so that jobs refer to letters before the start of the log.
         """
         topic = await self.topic_of(destination)
-        if topic is None or topic.id != destination.topic_id or not is_task_queue(self._state.group, self._state.topic):
+        if topic is None or topic.id != destination.topic_id or not notes_losses(self._queue):
             return
 
         partition = TopicPartition(destination.topic, destination.partition)

@@ -103,7 +103,7 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
     for name in candidates:
         with suppress(UnknownTopic):  # it was deleted meanwhile
             letters = context.logs.topics.get(name)
-            if not await _is_automatic_topic_of(context.logs, letters, topic):
+            if not await _is_automatic_topic_of(context, letters, topic):
                 continue
             is_named = is_named_by_a_group(context.group_settings, name)
             if not is_named and await _has_only_letters_of(context.logs, letters, topic):
@@ -115,14 +115,22 @@ async def automatic_topics_of(context: QueueContext, topic: str) -> list[str]:
     return found
 
 
-async def _is_automatic_topic_of(logs: TopicLogs, letters: TopicMetadata, topic: str) -> bool:
+async def _is_automatic_topic_of(context: QueueContext, letters: TopicMetadata, topic: str) -> bool:
     """Whether `letters` is the automatic dead-letter topic of some queue on `topic`, by its name and first letter."""
-    if (owner := await _owner_of(logs, letters)) is not None:
+    if (owner := await _owner_of(context.logs, letters)) is not None:
         group, source = owner
-        if source != topic:
-            return False
-    else:  # its letters may have been erased, but the topic of a task's queue names its group
-        group, _, _ = topic.partition(".queue.")
+        return source == topic and _has_automatic_name(letters, group, topic)
+
+    # Its letters may have been erased. The topic of a task's queue names its group, even if that queue was deleted.
+    task_group, _, _ = topic.partition(".queue.")
+    if _has_automatic_name(letters, task_group, topic):
+        return True
+    entries = context.registry.of_topic(topic).items()
+    erasing = [(group, entry.has_unique_name) for group, entry in entries if entry.forgot_ms]
+    return letters.name in [automatic_letter_topic(group, topic, is_unique=is_unique) for group, is_unique in erasing]
+
+
+def _has_automatic_name(letters: TopicMetadata, group: str, topic: str) -> bool:
     return letters.name in [automatic_letter_topic(group, topic, is_unique=is_unique) for is_unique in (False, True)]
 
 

@@ -1,21 +1,25 @@
 """The outboxes of applications, as their relays report them. Decision 37 has the reasons.
 
-    Meta, kind `outbox`    key `shop default`    an empty value
+    Meta, kind `outbox`    key `shop default`    an empty value, or the outbox's absence in milliseconds
 
-Only the fact that an outbox exists is stored, so that a missing relay is noticed after a restart too. Reports stay in
-the memory of the coordinator of the application's group, since each is replaced within seconds.
+The fact that an outbox exists is stored, so that a missing relay is noticed after a restart too. So is its *absence*,
+which outbox_absences.py explains. Reports stay in the memory of the coordinator of the application's group, since each
+is replaced within seconds.
 """
 
 import asyncio
 import re
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import Any
 
 from logmq.broker.groups.offsets import check_group_name
+from logmq.broker.outbox_absences import ABSENCE_MAX_MS, WorkerSamples, abandoned_problem
 from logmq.broker.tables.coordinators import Coordinators
 from logmq.broker.tables.routing import routed
 from logmq.broker.tree_questions import TreeQuestions
+from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import InvalidJobRequest, LogMQError
 from logmq.limits import OUTBOX_CANCEL_TIME_MAX_S, OUTBOXES_MAX, OUTBOXES_PER_GROUP_MAX, UNATTENDED_TIME_MAX_MS
 from logmq.model import TopicPartition
@@ -77,6 +81,10 @@ class _Outbox:
     def unattended_ms(self, now_s: float) -> int:
         return max(0, round((now_s - self._attended_s) * 1000))
 
+    def silent_ms(self, now_s: float) -> int:
+        """For how long no relay has reported, not even an error."""
+        return max(0, round((now_s - max(self._attended_s, self._failed_s)) * 1000))
+
     def line(self, group: str, name: str, now_s: float) -> OutboxLine:
         unattended_ms = self.unattended_ms(now_s)
         lacks_relay = unattended_ms > UNATTENDED_TIME_MAX_MS
@@ -108,6 +116,7 @@ class Outboxes:
         """`coordinators` are those of groups, and `started_s` is the time of the broker's start by `clock`."""
         self.coordinators = coordinators
         self._meta = meta
+        self._problems = store.metrics.problems
         self._clock = clock
         self._started_s = started_s
         self._led_since_s: dict[TopicPartition, float] = {}
@@ -115,6 +124,10 @@ class Outboxes:
         """By group, those that Meta had when it was last read."""
         self._has_read_names = False
         """Whether `_names` is complete for the groups of this broker, which registers their outboxes itself."""
+        self._absences_ms: dict[tuple[str, str], int] = {}
+        """By group and name, those that Meta had when it was last read. Outboxes without an absence are left out."""
+        self._samples: dict[str, WorkerSamples] = {}
+        """By group, for those that have an outbox without a relay."""
         self._reported: dict[tuple[str, str], _Outbox] = {}
         self._questions: dict[str, TreeQuestions] = {}
         """By group, for those that have any."""
@@ -137,6 +150,10 @@ class Outboxes:
 
         outbox = self._reported[group, name] = self._outbox(group, name)
         cancelled = outbox.note(report, self._clock.monotonic())
+        if (group, name) in self._absences_ms:
+            await self._end_absence(group, name)
+        await self._watch_absences(group)
+
         unattended = await self._lacking_relays({rows.group for rows in report.foreign}, name)
         adopted = [rows for rows in report.foreign if rows.group in unattended]
         known = [rows for rows in report.foreign if name in self._names.get(rows.group, ())]
@@ -183,6 +200,7 @@ class Outboxes:
         Raises: Unavailable, also if the names of the outboxes cannot be read.
         """
         names = await self._registered(group)
+        await self._watch_absences(group)
         now_s = self._clock.monotonic()
         return [self._outbox(group, name).age_ms(now_s) for name in names]
 
@@ -193,7 +211,10 @@ class Outboxes:
         This does not wait for relays. The caller repeats a question, at least every few seconds, until it gets None.
         Raises: Unavailable, also if the names of the outboxes cannot be read.
         """
-        registered = await self._registered(group)
+        await self._registered(group)
+        await self._watch_absences(group)
+        registered = await self._registered(group)  # again, since the group may have moved during that wait
+        in_use = [name for name in registered if not self._is_abandoned(group, name)]
         now_s = self._clock.monotonic()
         known = self._questions.pop(group, None) or TreeQuestions()
         known.expire(now_s)
@@ -203,7 +224,7 @@ class Outboxes:
         for question in questions:
             names = set(question.outboxes)
             if ALL_OUTBOXES in names:
-                names = names.union(registered) - {ALL_OUTBOXES}
+                names = names.union(in_use) - {ALL_OUTBOXES}
             holding = known.ask(question, sorted(names), now_s)
             answers.append(self._in_words(group, holding, now_s) if holding else None)
             awaited.update(holding)
@@ -235,6 +256,75 @@ class Outboxes:
             async with self._changing:
                 await self._reload()
         return self._names.get(group, [])
+
+    def _is_abandoned(self, group: str, name: str) -> bool:
+        """Whether an outbox's absence has reached the limit. A report ends that at once, even before it is stored."""
+        has_reached_limit = self._absences_ms.get((group, name), 0) >= ABSENCE_MAX_MS
+        if not has_reached_limit or (outbox := self._reported.get((group, name))) is None:
+            return has_reached_limit
+        return outbox.silent_ms(self._clock.monotonic()) > UNATTENDED_TIME_MAX_MS
+
+    async def _watch_absences(self, group: str) -> None:
+        """Add to the absences of a group's outboxes if a sample is due, and report the abandoned outboxes.
+
+        There is no timer, so time counts while another relay of the group reports, a tree waits, or results are stored.
+        """
+        now_s = self._clock.monotonic()
+        names = self._names.get(group, [])
+        silent = [name for name in names if self._outbox(group, name).silent_ms(now_s) > UNATTENDED_TIME_MAX_MS]
+        counted = [name for name in silent if not self._is_abandoned(group, name)]
+        if counted and not self._may_have_older_brokers():
+            with suppress(LogMQError, TimeoutError):  # then this period does not count
+                await self._sample_workers(group, counted)
+        else:
+            self._samples.pop(group, None)
+
+        for name in names:
+            if self._is_abandoned(group, name):
+                problem = abandoned_problem(group, name)
+                lasts = partial(self._is_abandoned_here, group, name)
+                self._problems.report(ProblemKind.QUEUE, problem, f"outbox {_key(group, name)}", lasts=lasts)
+
+    def _is_abandoned_here(self, group: str, name: str) -> bool:
+        """Whether an outbox is abandoned, and this broker still coordinates its group."""
+        is_here = self.coordinators.partition_of(group).index in self.coordinators.all()
+        return is_here and self._is_abandoned(group, name)
+
+    def _may_have_older_brokers(self) -> bool:
+        """Whether a broker may take a group over that would not end an absence when a relay reports."""
+        router = self.coordinators.router
+        return router is not None and router.membership.has_previous_protocol
+
+    async def _sample_workers(self, group: str, names: list[str]) -> None:
+        """If a sample is due, add the time with workers to these outboxes' absences.
+
+        Raises: LogMQError, TimeoutError.
+        """
+        samples = self._samples.setdefault(group, WorkerSamples())
+        if not samples.take_turn(self._clock.monotonic()):
+            return
+        async with asyncio.timeout(_REFRESH_TIME_MAX_S):
+            reports = await self.coordinators.of(group).coordinator.queues().reports(group)
+        added_ms = samples.add(self._clock.monotonic(), has_workers=any(report.workers for report in reports))
+        if not added_ms:
+            return
+
+        async with self._changing:
+            now_s = self._clock.monotonic()
+            for name in names:
+                # During the waits, the outbox may have been forgotten or have got a report.
+                if name in self._names.get(group, ()) and self._outbox(group, name).silent_ms(now_s) >= added_ms:
+                    absence_ms = self._absences_ms.get((group, name), 0) + added_ms
+                    await self._meta.change_entries(KIND, {_key(group, name): str(absence_ms)})
+                    self._absences_ms[group, name] = absence_ms
+
+    async def _end_absence(self, group: str, name: str) -> None:
+        """Set the absence of an outbox back to 0. If that cannot be stored, the next report tries again."""
+        with suppress(LogMQError):
+            async with self._changing:
+                if (group, name) in self._absences_ms:  # unless it was forgotten meanwhile
+                    await self._meta.change_entries(KIND, {_key(group, name): ""})
+                    del self._absences_ms[group, name]
 
     async def here(self) -> list[OutboxLine]:
         """The outboxes of the groups that this broker coordinates."""
@@ -293,6 +383,7 @@ class Outboxes:
         self._has_read_names &= not moved
         self._names = {group: names for group, names in self._names.items() if stays(group)}
         self._questions = {group: questions for group, questions in self._questions.items() if stays(group)}
+        self._samples = {group: samples for group, samples in self._samples.items() if stays(group)}
         self._reported = {(group, name): one for (group, name), one in self._reported.items() if stays(group)}
 
     async def _register(self, group: str, name: str) -> None:
@@ -321,10 +412,14 @@ class Outboxes:
 
     async def _reload(self) -> None:
         names: dict[str, list[str]] = {}
-        for key in sorted(await self._meta.entries(KIND)):
+        absences_ms = {}
+        for key, value in sorted((await self._meta.entries(KIND)).items()):
             group, _, name = key.rpartition(" ")
             names.setdefault(group, []).append(name)
+            if value:
+                absences_ms[group, name] = int(value)
         self._names = names
+        self._absences_ms = absences_ms
         self._has_read_names = True
 
 

@@ -334,10 +334,12 @@ class GroupCoordinator:
         for name in self.names().difference(self.offsets.groups()):
             self._drop_if_idle(name)
         retention_ms = self.config.offsets_retention_ms
-        if retention_ms is None or self.offsets.gaps:  # an offset may only look old
+        if self.offsets.gaps:  # an offset may only look old
             return
         with suppress(LogMQError):  # the next round tries again
-            await self._store_uptime()
+            await self._store_uptime()  # also without a retention, for `idle_ms`
+            if retention_ms is None:
+                return
             if retention_ms == "auto":
                 await self._evict_idle_groups()
                 return
@@ -363,12 +365,16 @@ class GroupCoordinator:
                 self._report_eviction(name, topics)
 
     def _may_evict(self, name: str) -> bool:
+        return self.idle_ms(name) >= _EVICTION_IDLE_MIN_MS
+
+    def idle_ms(self, name: str) -> int:
+        """For how long a group with offsets has had neither members nor commits, while a broker was running."""
         if not self.offsets.of_group(name) or self.offsets.is_writing(name) or self.offsets.pending(name):
-            return False
+            return 0
         if (kind := self._type_of(name)) is not None and not kind.is_idle(kind.groups[name]):
-            return False
+            return 0
         commit_age_ms = self._clock.now_ms() - self._last_commit_ms(name)
-        return min(self._unused_ms(name), commit_age_ms) >= _EVICTION_IDLE_MIN_MS
+        return min(self._unused_ms(name), commit_age_ms)
 
     def _last_commit_ms(self, name: str) -> int:
         return max(one.committed_ms for one in self.offsets.of_group(name).values())

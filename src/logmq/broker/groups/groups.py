@@ -71,11 +71,11 @@ class Groups:
         clock: Clock,
         router: Router | None = None,
         *,
-        on_first_group: Callable[[CommittedOffsets], None] = lambda _: None,
+        on_first_group: Callable[[GroupCoordinator], None] = lambda _: None,
     ) -> None:
         """`store` must be this broker's own. `queues` is called only for share groups, as it may load modules.
 
-        `on_first_group` gets each loaded table, once that has a group.
+        `on_first_group` gets the coordinator of each loaded table, once that has a group.
         """
         self._on_first_group = on_first_group
         self._store = store
@@ -146,7 +146,7 @@ class Groups:
             share=self.coordinators.partition_count,
         )
         coordinator.start()
-        self._on_first_group(offsets)
+        self._on_first_group(coordinator)
         return coordinator
 
     def partition_of(self, name: str) -> TopicPartition:

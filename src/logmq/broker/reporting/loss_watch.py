@@ -2,19 +2,24 @@
 
 A group that stays away is found by a periodic check. A group that returns, or that retention overtakes, skips the gap
 within seconds, so each commit is checked too. Topics without a retention limit are left out.
+
+The periodic check also leaves out *abandoned* groups, which have had no member and no commit for a day. The page of
+such a group still shows its loss, since that follows from its offsets. The loss is reported if the group returns.
 """
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 
+from logmq.broker.groups.coordinator import GroupCoordinator
 from logmq.broker.groups.entries import StoredOffset
 from logmq.broker.groups.losses import NO_LOSS, TopicLoss
 from logmq.broker.groups.offsets import CommittedOffsets
 from logmq.broker.reporting.snapshots import TURN_PARTITION_COUNT, take_snapshots
 from logmq.broker.topic_logs import TopicLogs
+from logmq.config.quantities import DAY
 from logmq.diagnostics.log_relay import logger
 from logmq.diagnostics.problems import ProblemKind
 from logmq.errors import LogMQError
@@ -28,6 +33,8 @@ _log = logger(__name__)
 CHECK_INTERVAL_S = 30.0
 SHOWN_S = 3600.0
 """How long a loss is still shown after the group has moved past it."""
+ABANDONED_MS = DAY
+"""A group that has been idle for so long is probably no longer used, so its losses need no operator."""
 
 
 class LossWatch:
@@ -36,19 +43,20 @@ class LossWatch:
     def __init__(self, logs: TopicLogs, clock: Clock) -> None:
         self._logs = logs
         self._clock = clock
-        self._tables: list[CommittedOffsets] = []
+        self._coordinators: list[GroupCoordinator] = []
         self._tasks = Tasks()
         self._tasks.start(self._check_periodically())
 
-    def add(self, table: CommittedOffsets) -> None:
-        """Watch the groups in a loaded table, until it is closed."""
-        self._tables.append(table)
+    def add(self, coordinator: GroupCoordinator) -> None:
+        """Watch the groups of a coordinator, until it is closed."""
+        self._coordinators.append(coordinator)
+        table = coordinator.offsets
         table.on_advance = partial(self._check_commit, table)
 
     async def close(self) -> None:
         """Stop checking."""
-        for table in self._tables:
-            table.on_advance = None
+        for coordinator in self._coordinators:
+            coordinator.offsets.on_advance = None
         await self._tasks.cancel()
 
     def _has_retention(self, name: str) -> bool:
@@ -81,30 +89,41 @@ class LossWatch:
     async def _check_periodically(self) -> None:
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
-            self._tables = [table for table in self._tables if not table.closed]
+            self._coordinators = [one for one in self._coordinators if not one.closed]
             await self._check_offsets()
             self._forget_old_losses()
 
     async def _check_offsets(self) -> None:
-        readers = defaultdict[TopicPartition, list[tuple[CommittedOffsets, str]]](list)
+        readers = defaultdict[TopicPartition, list[tuple[GroupCoordinator, str]]](list)
         watched = set(filter(self._has_retention, self._logs.topics.by_name))
-        for table in self._tables if watched else ():
+        for coordinator in self._coordinators if watched else ():
+            table = coordinator.offsets
             async for group in in_turns(table.groups(), TURN_PARTITION_COUNT):
                 for partition in table.of_group(group):
                     if partition.topic in watched:
-                        readers[partition].append((table, group))
+                        readers[partition].append((coordinator, group))
 
         # The offsets are read after the bounds, since a group may commit and delete its records meanwhile.
+        # Whether a group is abandoned is asked only once, since the answer looks at all its offsets.
+        is_abandoned = cache(_is_abandoned)
         for partition, bounds in (await self._bounds_of(readers)).items():
-            async for table, group in in_turns(readers[partition], TURN_PARTITION_COUNT):
-                self._check_offset(table, group, partition, bounds)
+            async for coordinator, group in in_turns(readers[partition], TURN_PARTITION_COUNT):
+                self._check_offset(coordinator.offsets, group, partition, bounds, partial(is_abandoned, coordinator))
 
-    def _check_offset(self, table: CommittedOffsets, group: str, partition: TopicPartition, bounds: Bounds) -> None:
+    def _check_offset(
+        self,
+        table: CommittedOffsets,
+        group: str,
+        partition: TopicPartition,
+        bounds: Bounds,
+        is_abandoned: Callable[[str], bool],
+    ) -> None:
         committed = table.get(group, partition)
         if committed is None or not table.is_certain(group, partition):
             return
         offset = table.read_ends.get((group, partition), committed.offset)
-        self._note(table, group, partition, offset, bounds)
+        if offset < bounds.log_start_offset and not is_abandoned(group):
+            self._note(table, group, partition, offset, bounds)
 
         # Some clients commit before a transaction's marker. Once that is deleted, nothing tells it from a message.
         if bounds.visible_end <= offset < bounds.last_stable_offset:
@@ -140,7 +159,7 @@ class LossWatch:
         )
         self._logs.store.metrics.problems.report(ProblemKind.LOST_EVENTS, message, f"{topic}/{group}", lasts=lasts)
 
-        if count >= 2 * loss.logged_count:  # the loss of an abandoned group grows with each pass of retention
+        if count >= 2 * loss.logged_count:  # the loss of a stopped group grows with each pass of retention
             loss.logged_count = count
             _log.warning(
                 "retention has deleted messages that a group had not read; `logmq group describe` has the details",
@@ -149,8 +168,13 @@ class LossWatch:
 
     def _forget_old_losses(self) -> None:
         oldest_s = self._clock.monotonic() - SHOWN_S
-        for table in self._tables:
+        for coordinator in self._coordinators:
+            table = coordinator.offsets
             for group, losses in list(table.losses.items()):
                 table.losses[group] = {topic: loss for topic, loss in losses.items() if loss.seen_s > oldest_s}
-                if not table.losses[group]:
+                if not table.losses[group] or _is_abandoned(coordinator, group):
                     del table.losses[group]
+
+
+def _is_abandoned(coordinator: GroupCoordinator, group: str) -> bool:
+    return coordinator.idle_ms(group) >= ABANDONED_MS

@@ -282,13 +282,13 @@ class Outboxes:
         for name in names:
             if self._is_abandoned(group, name):
                 problem = abandoned_problem(group, name)
-                lasts = partial(self._is_abandoned_here, group, name)
+                lasts = partial(self._is_still_absent, group, name)
                 self._problems.report(ProblemKind.QUEUE, problem, f"outbox {_key(group, name)}", lasts=lasts)
 
-    def _is_abandoned_here(self, group: str, name: str) -> bool:
-        """Whether an outbox is abandoned, and this broker still coordinates its group."""
+    def _is_still_absent(self, group: str, name: str) -> bool:
+        """Whether an outbox still has its absence, and this broker still coordinates its group."""
         is_here = self.coordinators.partition_of(group).index in self.coordinators.all()
-        return is_here and self._is_abandoned(group, name)
+        return is_here and (group, name) in self._absences_ms
 
     def _may_have_older_brokers(self) -> bool:
         """Whether a broker may take a group over that would not end an absence when a relay reports."""

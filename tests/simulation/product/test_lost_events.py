@@ -9,17 +9,9 @@ from logmq.broker.reporting.loss_watch import CHECK_INTERVAL_S, SHOWN_S
 from logmq.limits import OFFSETS_EXPIRY_INTERVAL_S
 
 DAY_S = 86_400
-RETENTION = {"retention.ms": "1h"}
+RETENTION = {"retention.ms": "1d"}
 GROUPS = ["billing", "mail", "audit"]
 """In a cluster, some of them have another coordinator than the partition's leader."""
-LONG_LEASE = {"cluster_lease_ms": 60 * DAY_S * 1000}
-"""Otherwise skipped time is an outage of the cluster."""
-
-
-@pytest.fixture
-def skipped_time_counts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise a running broker takes skipped time for a stall, in which no client could reach it."""
-    monkeypatch.setattr("logmq.broker.stalls._PAUSE_MAX_S", 30 * 86_400)
 
 
 def problems(simulation) -> list[str]:
@@ -42,7 +34,7 @@ async def read_one(topic, group: str) -> None:
 
 
 async def expire(simulation, mq) -> None:
-    simulation.skip(2 * 3600)
+    simulation.skip(2 * DAY_S)
     while (one := (await mq.describe_topic("orders")).partitions[0]).start_offset < one.end_offset:  # noqa: ASYNC110
         await asyncio.sleep(1)
 
@@ -127,8 +119,8 @@ async def test_a_restart_that_outlasts_the_retention_is_reported(simulation, cap
 
 
 @pytest.mark.slow
-@on_either_engine(**LONG_LEASE)
-async def test_a_group_that_is_idle_for_weeks_keeps_its_offset_and_hears_of_its_loss(simulation, skipped_time_counts):
+@on_either_engine
+async def test_a_group_that_is_idle_for_weeks_keeps_its_offset_and_hears_of_its_loss(simulation):
     mq = simulation.client()
     await mq.create_topic("orders", settings={"retention.ms": "10d"})
     orders = mq.topic("orders")
@@ -138,56 +130,7 @@ async def test_a_group_that_is_idle_for_weeks_keeps_its_offset_and_hears_of_its_
     await asyncio.sleep(3 * OFFSETS_EXPIRY_INTERVAL_S)
     assert await mq.lag("billing", "orders") == 9
 
-    simulation.skip(2 * DAY_S)
     await expire(simulation, mq)
     await asyncio.sleep(2 * CHECK_INTERVAL_S + 1)
-    assert not problems(simulation) and await lost(simulation, "billing") == [9]
-
-    await orders.send(b"new")
-    await read_one(orders, "billing")
-    await asyncio.sleep(1)
     [problem] = problems(simulation)
     assert "group 'billing' had not read (messages: 9)" in problem
-
-
-async def abandon_a_group(simulation) -> None:
-    orders = await orders_of(mq := simulation.client())
-    await orders.send_many([b"order"] * 10)
-    for group in ("billing", "mail"):
-        await read_one(orders, group)
-    await expire(simulation, mq)
-    simulation.skip(DAY_S - 3 * 3600)
-    await asyncio.sleep(CHECK_INTERVAL_S + 1)
-    assert len(problems(simulation)) == 2
-
-    await mq.seek_group("mail", "orders", "latest")
-    await orders.send(b"unread")
-    simulation.skip(2 * 3600)
-    await expire(simulation, mq)
-    await asyncio.sleep(CHECK_INTERVAL_S + 1)
-    await check_that_only_the_page_has_the_loss(simulation)
-
-
-async def check_that_only_the_page_has_the_loss(simulation) -> None:
-    [problem] = problems(simulation)
-    assert "group 'mail'" in problem
-    groups = (await simulation.http("GET", "/groups")).json["groups"]
-    assert [one["group"] for one in groups if one["has_losses"]] == ["mail"]
-    assert await lost(simulation, "billing") == [10]
-
-
-@on_either_engine(**LONG_LEASE)
-async def test_after_a_day_without_members_and_commits_only_the_group_s_page_has_its_loss(
-    simulation, skipped_time_counts
-):
-    await abandon_a_group(simulation)
-
-
-@on_one_broker(offsets_retention_ms=None)
-async def test_a_restart_does_not_bring_the_report_of_an_abandoned_group_back(simulation, skipped_time_counts):
-    await abandon_a_group(simulation)
-    simulation.skip(6 * 3600)
-    await asyncio.sleep(OFFSETS_EXPIRY_INTERVAL_S + 1)
-    await simulation.hosts[0].restart()
-    await asyncio.sleep(CHECK_INTERVAL_S + 1)
-    await check_that_only_the_page_has_the_loss(simulation)

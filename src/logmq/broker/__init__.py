@@ -4,6 +4,7 @@ broker.py          `BrokerCore`, which protocols call; it wires the parts togeth
 migration/         moves all data to another store
 queues/            work queues
 outboxes.py        what the relays of outboxes report
+outbox_absences.py for how long outboxes have had no relay
 tree_questions.py  whether outboxes have rows for a tree
 registry/          the schema registry
 streams/           durable streams

@@ -114,7 +114,7 @@ class BrokerCore(TopicLogs):
             config,
             self.serving_clock,
             router,
-            on_first_group=lambda table: self._loss_watch.add(table),  # noqa: PLW0108 - made on first use
+            on_first_group=lambda groups: self._loss_watch.add(groups),  # noqa: PLW0108 - made on first use
         )
         """The consumer groups that this broker coordinates."""
         self.group_admin = GroupAdmin(self.groups, cluster.node)

@@ -47,7 +47,7 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
     secret_parameters: frozenset[tuple[str, str]] = frozenset()
     """All that workers have ever announced in `WorkerProfile.secret_parameters`, since old jobs stay after them."""
     forgot_ms: int = 0
-    """When the queue may last have forgotten failed jobs, whose letters must stay. See `queues/letters/erasure.py`."""
+    """When the queue may last have forgotten jobs, whose letters must stay. See `queues/letters/forgetting.py`."""
 
 
 def automatic_topics(group: str, topic: str, entry: Registration) -> set[str]:

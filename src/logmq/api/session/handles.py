@@ -137,7 +137,8 @@ class TopicHandle(Generic[V]):  # noqa: UP046
 
         The function, with or without `async`, gets the message's value. If its parameter has the annotation
         `Record[Order]`, it gets the whole message. Messages with the same key are handled one at a time and in order,
-        across all workers. An exception leads to a retry, which the later messages of that key wait for.
+        across all workers. An exception leads to a retry, which the later messages of that key wait for. Tombstones are
+        skipped if the function takes only the value and its annotation excludes `None`.
 
         - `group` stores how far the handler has come. Each group gets every message, and has one handler for a topic.
         - `name` is shown in logs and given to `Middleware`. The default is the function's module and name.

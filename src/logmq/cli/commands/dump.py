@@ -29,7 +29,7 @@ from logmq.records.records import decode
 from logmq.storage.local import checkpoint
 from logmq.storage.local.index import salvage_entries
 from logmq.storage.local.journal import HEADER_SIZE, decode_header, find_record
-from logmq.storage.local.names import CHECKPOINT, DATE, SegmentName, parse_journal, parse_segment
+from logmq.storage.local.names import CHECKPOINT, DATE, DATE_JUMPS, SegmentName, parse_journal, parse_segment
 from logmq.storage.transactions import LogTransactions
 
 type Row = dict[str, Any]
@@ -120,7 +120,7 @@ def _directory(path: Path) -> Iterator[Row]:
             kind = file.name.partition(".")[0]
         elif RunName.parse(file.name) is not None:
             kind = KEYS.name
-        elif file.name == DATE:
+        elif file.name in {DATE, DATE_JUMPS}:
             kind = "note of the date"
         elif file.name.startswith("meta.sqlite"):
             kind = "topics and settings"

@@ -174,3 +174,27 @@ async def test_with_an_empty_retry_on_only_a_lost_worker_is_retried(simulation: 
 
     assert [(await job.status()).state for job in jobs] == ["failed", "failed", "done"]
     assert [number for number, _ in shop.runs] == [1, 2, 3, 3]
+
+
+@pytest.mark.parametrize("worker_count", [1, 2])
+@on_one_broker
+async def test_jobs_that_run_alone_take_turns_with_other_jobs(simulation: Simulation, worker_count: int) -> None:
+    """Twenty jobs of three seconds lose two workers. A new job then waits for one of those jobs, and not for all."""
+    shop = Shop(simulation)
+    suspects = [await shop.charge.enqueue(number, 3) for number in range(20)]
+    for name in ("first", "second"):
+        worker = shop.start_worker(name, concurrency=40)
+        await asyncio.sleep(2)
+        simulation.network.kill(worker)
+        await asyncio.sleep(40)
+    for number in range(worker_count):
+        shop.start_worker(f"last {number}", concurrency=40)
+    await asyncio.sleep(1)
+    assert len(shop.runs) == 40 + worker_count
+
+    for number in range(20, 25):
+        healthy = await shop.charge.enqueue(number, 0)
+        await healthy.result(timeout=3.5)
+    for job in suspects:
+        await job.result(timeout=70)
+    assert len(shop.runs) == 65

@@ -51,7 +51,6 @@ async def assert_runs_alone(rig: Rig, is_alone: bool) -> None:
         ("error lost", False),
         ("error lost snooze", False),
         ("lost lost", True),
-        ("lost lost unstarted", True),
         ("lost lost error", False),
         ("lost lost snooze", False),
         ("lost lost interruption", False),
@@ -63,6 +62,15 @@ async def assert_runs_alone(rig: Rig, is_alone: bool) -> None:
 async def test_a_job_runs_alone_after_losing_two_workers_in_a_row(rig: Rig, ends: str, is_alone: bool) -> None:
     await run(rig, *ends.split())
     await assert_runs_alone(rig, is_alone)
+
+
+@pytest.mark.parametrize("end", ["unstarted", "lost"])
+@on_one_broker
+async def test_a_job_that_stays_suspect_lets_other_jobs_go_first(rig: Rig, end: str) -> None:
+    await run(rig, "lost", "lost", end)
+    others = await take(rig)
+    assert (others.is_suspect, len(others.offsets)) == (False, 2)
+    await assert_runs_alone(rig, is_alone=True)
 
 
 @pytest.mark.parametrize(("ends", "is_alone"), [("error lost", True), ("lost error", False), ("error error", False)])

@@ -10,6 +10,7 @@ from logmq.broker.queues.core.batch_timing import batch_wait_s, full_batch_count
 from logmq.broker.queues.core.choosing import is_suspect, next_jobs
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.queue import Queue
+from logmq.broker.queues.core.steps import JOBS_PER_STEP
 from logmq.broker.queues.core.taken import build_taken
 from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.state.changes import Locked
@@ -65,7 +66,10 @@ def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, co
     offsets, used_attempts = next_jobs(queue, index, count_max)
     if any(used_attempts):  # only a job that has used an attempt can be a suspect here
         is_first = credit == request.count_max  # the request has no job yet
-        attempts = _next_attempts(queue, index, dict(zip(offsets, used_attempts, strict=True)), is_first=is_first)
+        used = dict(zip(offsets, used_attempts, strict=True))
+        if queue.locks.was_last_for_suspect and is_suspect(queue, index, offsets[0], used_attempts[0]):
+            used = _jobs_behind_suspects(queue, index, count_max) or _used_attempts(queue, index, count_max)
+        attempts = _next_attempts(queue, index, used, is_first=is_first)
     else:
         attempts = dict.fromkeys(sorted(offsets), 1)
     if not attempts:
@@ -73,7 +77,24 @@ def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, co
 
     lock = queue.locks.new(index, attempts, request, request_id=request.id, credit=credit)
     queue.locks.add_undelivered(lock)
+    offset, attempt = next(iter(attempts.items()))
+    queue.locks.was_last_for_suspect = attempt > 1 and is_suspect(queue, index, offset, attempt - 1)
     return lock
+
+
+def _used_attempts(queue: Queue, index: int, count: int) -> dict[int, int]:
+    """The used attempts of a partition's next `count` jobs by their offsets, in the order in which the jobs start."""
+    return dict(zip(*next_jobs(queue, index, count), strict=True))
+
+
+def _jobs_behind_suspects(queue: Queue, index: int, count: int) -> dict[int, int]:
+    """As `_used_attempts`, but without suspects.
+
+    Each suspect takes a whole worker. So other jobs get a turn after each, or they would wait for all suspects.
+    """
+    used = _used_attempts(queue, index, count + JOBS_PER_STEP)
+    others = [offset for offset in used if not (used[offset] and is_suspect(queue, index, offset, used[offset]))]
+    return {offset: used[offset] for offset in others[:count]}
 
 
 def _next_attempts(queue: Queue, index: int, used: dict[int, int], *, is_first: bool) -> dict[int, int]:

@@ -2,12 +2,16 @@
 
 import dataclasses
 import enum
-from collections import OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Annotated, Generic, TypeVar
+from http import HTTPStatus
+from typing import Annotated, Any, Generic, TypeVar
 
 import pytest
+from django.db.models import TextChoices
+from django.utils.datastructures import MultiValueDict
+from django.utils.safestring import SafeString
 from pydantic import AfterValidator, Field, PlainSerializer, create_model
 from tests.unit.api.task_values import received, returned, signature
 
@@ -109,3 +113,50 @@ def test_the_validators_in_a_union_see_a_value_that_fails_only_once():
     with pytest.raises(TypeError, match="it is sold out"):
         signature(refusing | str).call_of([refusing.model_construct(count=1)], {})
     assert seen == [1]
+
+
+class Stage(TextChoices):
+    PAID = "paid"
+
+
+class Cents(int):
+    pass
+
+
+class Rows(list):
+    pass
+
+
+@pytest.mark.parametrize("kind", [None, dict, dict[str, Any]])
+@pytest.mark.parametrize(
+    ("part", "expected"),
+    [
+        (SafeString("<p>Hi</p>"), "<p>Hi</p>"),
+        (Stage.PAID, "paid"),
+        (HTTPStatus.OK, 200),
+        (Cents(5), 5),
+        (Rows([Level.LOW]), [1]),
+        (OrderedDict(b=Size.SMALL, a=(1,)), {"b": "s", "a": [1]}),
+        (Counter("aa"), {"a": 2}),
+        (defaultdict(list, a=[1]), {"a": [1]}),
+        ({Stage.PAID: 1, SafeString("a"): 2}, {"paid": 1, "a": 2}),
+    ],
+)
+def test_a_subclass_that_arrives_equal_needs_no_annotation(kind, part, expected):
+    task = signature(kind)
+    for arrived in (received(task, {"part": part}), returned(task, {"part": part})):
+        assert repr(arrived) == repr({"part": expected})
+
+
+@pytest.mark.parametrize(
+    ("value", "problem"),
+    [
+        (OrderedDict(price=Decimal(19)), "from Decimal to str"),
+        (Rows([b"a"]), "from bytes to str"),
+        ({HTTPStatus.OK: 1}, "from HTTPStatus to str"),
+        (MultiValueDict({"name": ["Ada"]}), "from MultiValueDict to dict"),
+    ],
+)
+def test_a_subclass_is_refused_if_the_task_would_get_other_values(value, problem):
+    with pytest.raises(TypeError, match=problem):
+        received(signature(), value)

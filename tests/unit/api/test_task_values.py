@@ -420,7 +420,7 @@ CHANGED = [
     (None, Point(1, 2), [1, 2], "from Point to list"),
     (None, (1, Decimal(19)), [1, "19"], r"value\[1\] of task shop.task changes from Decimal to str"),
     (None, datetime(2030, 1, 1, tzinfo=UTC), "2030-01-01T00:00:00Z", "from datetime to str"),
-    (None, Size.SMALL, "s", "from Size to str"),
+    (None, Color.RED, "red", "from Color to str"),
     (None, Address(), {"city": "London", "street": None}, "from Address to dict"),
     (dict, {1: 2}, {"1": 2}, r"value.keys\(\) of task shop.task changes from int to str"),
     (dict[str, Any], {"day": [date(2030, 1, 2)]}, {"day": ["2030-01-02"]}, r"value\['day'\]\[0\] of task"),

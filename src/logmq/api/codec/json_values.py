@@ -236,6 +236,8 @@ def _encode_nested(model_encoders: PlanCache[Encoder | None], value: Any) -> obj
             return getattr(value, method)()
     if isinstance(value, str):  # such as Django's SafeString, whose own `__str__` returns itself
         return str.__str__(value)
+    if isinstance(value, int):
+        return int.__int__(value)
     if (plain := native(value)) is value:
         raise UnencodableError(f"{type(value).__name__} cannot be encoded as JSON", value)
     return plain

@@ -2,7 +2,7 @@
 
 import marshal
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from datetime import datetime, time, timezone
 from decimal import Decimal
 from enum import Enum
@@ -19,6 +19,13 @@ _COLLECTIONS = (*_SEQUENCES, Set)
 _COMPARED_BY_EQUALITY = SCALARS - {time, Decimal}
 _WITHOUT_REFERENCES = 2
 """The last version of `marshal` whose bytes do not depend on which parts are the same object."""
+_PLAIN_COPIES: dict[type, Callable[[Any], object]] = {
+    str: str.__str__,
+    int: int.__int__,
+    list: list,
+    dict: lambda entries: dict(entries.items()),  # Django's `QueryDict` shows other values than it holds
+}
+"""For each of these classes, how to copy an instance of a subclass."""
 
 
 class Change(NamedTuple):
@@ -50,8 +57,8 @@ def find_change(
     """The first part of `sent` that `arrived` has in another form.
 
     Where the annotation asks for that form, a subclass of `str` may become a `str`, and a tuple a list. With
-    `allows_usual`, the two changes that other queues make too do not count: any tuple may become a list, and the time
-    zone of a `datetime` its offset.
+    `allows_usual`, the changes that other queues make too do not count: any tuple may become a list, the time zone of a
+    `datetime` its offset, and a subclass of `str`, `int`, `dict` or `list` an equal value of that class.
     """
     if is_intact(sent, arrived):
         return None
@@ -85,6 +92,11 @@ def _with_usual_change(sent: Any, arrived: Any) -> Any:
         return list(sent)
     if isinstance(sent, datetime) and has_zone_rules(sent) and (offset := sent.utcoffset()) is not None:
         return sent.replace(tzinfo=timezone(offset))
+
+    base = type(arrived)
+    is_subclass = base in _PLAIN_COPIES and type(sent) is not base and isinstance(sent, base)
+    if is_subclass and fields_of(sent) is None and is_equal(sent, plain := _PLAIN_COPIES[base](sent)):
+        return plain
     return sent
 
 

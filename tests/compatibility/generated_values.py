@@ -29,12 +29,13 @@ import msgspec
 import pydantic
 
 from logmq.api.jobs.handles import bookmark_json
-from logmq.api.task_queue.conversion.values import ValueType
 
 try:
-    from logmq.api.codec.json_values import json_conversions
+    from logmq.api.codec.annotated.values import ValueType
+    from logmq.api.codec.events import event_conversions
 except ModuleNotFoundError:  # releases up to 0.15
-    from logmq.api.arguments.json_values import json_conversions
+    from logmq.api.arguments.json_values import json_conversions as event_conversions
+    from logmq.api.task_queue.conversion.values import ValueType
 
 VALUES_PER_TYPE = 6
 
@@ -322,7 +323,7 @@ def convert(seed):
     for value in values:
         step("sent", lambda value: value, value)
         step("bookmark", bookmark_json, value)
-        step("message", lambda value: json_conversions(kind.annotation, "it").encode(value), value)
+        step("message", lambda value: event_conversions(kind.annotation, "it").encode(value), value)
         if argument is None:
             continue
         step("result", result.encode, value)

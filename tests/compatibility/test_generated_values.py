@@ -21,7 +21,6 @@ WITHOUT_PLANS = "294ee3b7"
 PROGRAM = Path(__file__).with_name("generated_values.py")
 KNOWN_DIFFERENCES = {
     1943: "a field under a serialization alias now counts as set, as it was sent; other parts still change",
-    2234: "the refusal of a message names RootModel without its type argument",
 }
 """By seed."""
 EXPECTED_CASES = [
@@ -63,9 +62,18 @@ def private_parts(value: str) -> list[str]:
     return re.findall(r"'_seen', list\(.*?\)", value)
 
 
+def compare_messages(old: str, new: str, seed: int) -> None:
+    """pydantic now takes the events that msgspec cannot carry, and gives its own reasons."""
+    if not is_refusal(old):
+        assert new == old, seed
+    elif is_refusal(new):
+        assert new.startswith("raised TypeError"), seed
+
+
 def compare(old: dict, new: dict) -> None:
-    for step in ("sent", "bookmark", "message"):
+    for step in ("sent", "bookmark"):
         assert new[step] == old[step], old["seed"]
+    compare_messages(old["message"], new["message"], old["seed"])
     if is_refusal(old.get("argument", "raised")):
         return
 

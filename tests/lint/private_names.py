@@ -27,7 +27,7 @@ ALLOWED = {
         "the public names of error codes of librdkafka",
     ),
     "api/outbox/liveness.py": ({"_sock", "_socket", "_usock"}, "these drivers have no public way to their socket"),
-    "api/task_queue/conversion/adapters.py": (
+    "api/codec/annotated/adapters.py": (
         {"_use_prebuilt"},
         "pydantic would ignore the corrected schema of a model",
     ),

@@ -1,7 +1,7 @@
 """Hides the marks of unset fields in JSON that a person reads.
 
 The arguments and results of tasks mark an unset field of a model with a tab before its colon, and with more white space
-after it (api/task_queue/conversion/unset/marked_json.py). A string in JSON cannot contain a tab, so no value changes.
+after it (api/codec/annotated/unset/marked_json.py). A string in JSON cannot contain a tab, so no value changes.
 """
 
 import re

@@ -11,7 +11,7 @@ import pydantic
 import pytest
 from pydantic import AfterValidator, BaseModel, Field, field_validator
 
-from logmq.api.task_queue.conversion.values import ValueType
+from logmq.api.codec.annotated.values import ValueType
 
 
 def test_a_nested_model_with_defaults_is_validated_once_by_a_worker():

@@ -8,7 +8,7 @@ from uuid import UUID, uuid4
 import pytest
 from pydantic import BeforeValidator, Field, create_model, model_validator
 
-from logmq.api.task_queue.conversion.values import ValueType
+from logmq.api.codec.annotated.values import ValueType
 
 OPTIONAL = (str | None, None)
 ENGLISH = (str, "en")

@@ -9,8 +9,8 @@ import pytest
 from pydantic import BaseModel, Field, field_validator
 from tests.unit.api.task_values import has_pydantic, received, signature
 
+from logmq.api.codec.annotated import iterators
 from logmq.api.task_queue import messages
-from logmq.api.task_queue.conversion import iterators
 
 IGNORES_NESTED_CORRECTIONS = not has_pydantic("2.13")
 

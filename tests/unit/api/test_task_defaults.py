@@ -15,7 +15,7 @@ import pytest
 from pydantic import BaseModel, Field, SecretStr, create_model
 from typing_extensions import TypedDict
 
-from logmq.api.task_queue.conversion.values import ValueType
+from logmq.api.codec.annotated.values import ValueType
 
 T = TypeVar("T")
 

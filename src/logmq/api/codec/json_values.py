@@ -1,10 +1,10 @@
-"""The values of topics that store JSON: dicts, dataclasses, msgspec structs, pydantic models, and unions of them.
+"""Values that are stored as JSON: dicts, dataclasses, msgspec structs, pydantic models, and unions of them.
 
 Each value is decoded again when it is sent. It is refused if readers would fail on it, or if the encoder has silently
 dropped or masked a part of it (json_losses.py).
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from functools import partial
 from pathlib import PurePath
@@ -14,7 +14,6 @@ from typing import Any, Union, get_args, get_origin
 import msgspec
 from msgspec import inspect
 
-from logmq.api.codec.conversions import Conversions
 from logmq.api.codec.json_losses import Loss, fields_of, find_loss, is_plain, is_secret
 from logmq.api.codec.plans import PlanCache, generic_origin
 from logmq.values.arguments import checked, native
@@ -45,32 +44,18 @@ class UnencodableError(TypeError):
         return type(self), self.args, state
 
 
-def json_conversions(kind: Any, name: str) -> Conversions:
-    """The conversions for a type, which refuse what would lose information.
-
-    Raises: TypeError; one of `BEYOND_MSGSPEC`, if pydantic cannot read the type either.
-    """
-    try:
-        decode = json_decoder(kind, name)
-    except BEYOND_MSGSPEC:
-        if (adapter := _complete_adapter(kind)) is None:
-            raise
-        decode = adapter.validate_json
-
-    checks = ValueChecks(kind, name)
-    exact_type = dict if checks.required is object else checks.required  # any class will do, and most values are dicts
-    return Conversions(exact_type, checks.accepted, _encode, decode, checks.refuse_loss)
-
-
 class ValueChecks:
     """The checks before and after a value of one type is encoded."""
 
-    def __init__(self, kind: Any, name: str) -> None:
+    def __init__(self, kind: Any, name: str, *, members: Sequence[Any]) -> None:
+        """`members` are the alternatives of the type, as from `members_in`."""
         is_class = isinstance(kind, type) and get_origin(kind) is None and not is_typed_dict(kind)
-        self._name = name
+        self.name = name
         self._takes_any_dict = kind in _TYPES_OF_ANY_DICT
         self.required = generic_origin(kind) if is_class and kind not in (Any, float) else object
-        self.members = get_args(kind) if get_origin(kind) is Union else ()
+        self.exact_type = dict if self.required is object else self.required
+        """Values of exactly this class need no `accepted`. If any class will do, most values are dicts."""
+        self.members = members if len(members) > 1 else ()
 
     def accepted(self, value: object) -> object:
         """What to encode for a value. Raises: TypeError: it has another class."""
@@ -81,10 +66,11 @@ class ValueChecks:
         try:
             decoded = decode(encoded)
         except ValueError as error:  # the errors of both msgspec and pydantic
-            raise TypeError(f"the value is not a valid {self._name}: {error}") from None
+            raise TypeError(f"the value is not a valid {self.name}: {error}") from None
 
         try:
-            if value == decoded and not self.members:  # as most are, which saves them the calls of a closer look
+            # Most values are equal, which saves them the calls of a closer look.
+            if value == decoded and (not self.members or type(value) is type(decoded)):
                 return
         except ValueError:  # NumPy compares arrays element by element
             pass
@@ -108,18 +94,6 @@ def _pydantic_decoder(kind: Any) -> Decoder:
     from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
 
     return TypeAdapter(kind).validate_json
-
-
-def _complete_adapter(kind: Any) -> Any:
-    """pydantic's adapter for a type; None if pydantic is not installed, or does not know all parts of the type."""
-    try:
-        from pydantic import TypeAdapter  # noqa: PLC0415 - it is optional
-
-        adapter = TypeAdapter(kind)
-        adapter.rebuild()  # which raises if a name is undefined
-    except Exception:  # a class's own schema may raise anything
-        return None
-    return adapter
 
 
 def json_decoder(kind: Any, name: str, pydantic_decoder: Callable[[Any], Decoder] = _pydantic_decoder) -> Decoder:
@@ -220,7 +194,7 @@ class EnumChoice(type):
     def decode(cls, stored: object) -> object:
         """The choice with this JSON. Raises: ValueError."""
         for choice in cls.choices:
-            if _encode(choice) == _encode(stored):
+            if encode_json(choice) == encode_json(stored):
                 return choice
         raise ValueError(f"{stored!r} is not a valid {cls.__name__}")
 
@@ -257,9 +231,10 @@ def _decode_nested(pydantic_decoder: Callable[[Any], Decoder], kind: Any, value:
     raise TypeError(f"{kind} cannot be decoded from JSON")
 
 
-_encode = json_encoder(by_alias=True)
+encode_json = json_encoder(by_alias=True)
+"""Returns the JSON of any value, as a topic stores it. Raises: TypeError."""
 
 
 def as_json(value: object) -> Any:
     """The dicts, lists and scalars of a value's JSON."""
-    return msgspec.json.decode(_encode(value))
+    return msgspec.json.decode(encode_json(value))

@@ -1,51 +1,22 @@
-"""The members of a topic's type, and whether tags tell them apart."""
+"""Whether tags tell the members of a topic's type apart."""
 
-from dataclasses import is_dataclass
 from functools import lru_cache
 from itertools import combinations
-from types import NoneType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import Literal, get_args, get_origin
 
 from msgspec import Struct
 
+from logmq.api.codec.annotated.annotations import field_types, has_fields, members_in
 from logmq.diagnostics.log_relay import logger
 
 _log = logger("logmq.client")
 
-_CLASS_MARKERS = ("__struct_fields__", "model_fields", "__attrs_attrs__", "__total__")
-"""The marker attributes of msgspec, pydantic, attrs and `TypedDict`."""
-
-
-def members_of(kind: Any) -> list[Any]:
-    """The alternatives of a union. Any other type is its only member."""
-    if type(kind).__name__ == "TypeAliasType":
-        return members_of(kind.__value__)
-    if get_origin(kind) is Annotated:
-        return members_of(get_args(kind)[0])
-    if get_origin(kind) is Union:
-        return [member for part in get_args(kind) for member in members_of(part)]
-    return [NoneType if kind is None else kind]
-
-
-def field_types(owner: type) -> dict[str, Any]:
-    """The annotations of a class's fields by name; none if they cannot be resolved."""
-    if hasattr(owner, "model_fields"):
-        return {name: field.annotation for name, field in owner.model_fields.items()}
-    try:
-        return get_type_hints(owner)
-    except NameError, AttributeError, TypeError:
-        return {}
-
 
 def warn_if_untagged(topic: str, kind: object) -> None:
     """Log once if only their fields tell two classes of a union apart."""
-    classes = tuple(filter(_has_fields, members_of(kind)))
+    classes = tuple(filter(has_fields, members_in(kind)))
     if len(classes) > 1:
         _check_tags(topic, classes)
-
-
-def _has_fields(kind: object) -> bool:
-    return isinstance(kind, type) and (is_dataclass(kind) or any(hasattr(kind, name) for name in _CLASS_MARKERS))
 
 
 @lru_cache(maxsize=1024)

@@ -181,10 +181,10 @@ def _conversions(topic: str, kind: Any, name: str) -> Conversions:
         return Conversions(bytes, _raw, bytes.__bytes__, bytes)
     if kind is str:
         return Conversions(str, lambda value: checked(value, str, "the value"), str.encode, bytes.decode)
-    from logmq.api.codec import json_values, unions  # noqa: PLC0415 - topics of bytes and text do not need them
+    from logmq.api.codec import events, json_values, unions  # noqa: PLC0415 - bytes and text do not need them
 
     try:
-        conversions = json_values.json_conversions(kind, name)
+        conversions = events.event_conversions(kind, name)
     except json_values.UNRESOLVED as error:
         raise TypeError(f"the types within {name} of topic {topic} must exist at run time: {error}") from None
     except RecursionError:

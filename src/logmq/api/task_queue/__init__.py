@@ -60,5 +60,4 @@ keywords.py        the keywords of `**options: Unpack[Options]`
 celery_habits.py   names our equivalents in the errors about Celery's names
 messages.py        the JSON of a job
 applications.py    the names of its group and its topic
-conversion/        values as JSON, by their annotations
 """

@@ -17,12 +17,11 @@ from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
 from logmq.api.arguments.values import Duration, group_name
+from logmq.api.codec.annotated.annotations import bare, members_in, resolved
 from logmq.api.codec.json_values import UNRESOLVED
-from logmq.api.codec.unions import members_of
 from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
-from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.definition import Definition
 from logmq.api.task_queue.options import TaskArguments, task_options
 from logmq.api.task_queue.task_client import TaskClient
@@ -109,8 +108,9 @@ class EventHandler(Definition):
 
     def _takes_record(self, annotation: Any) -> bool:
         """Check the annotation of the event, and return whether it asks for whole messages. Raises: TypeError."""
+        annotation = bare(annotation)
         if self.batching is not None:
-            annotation = self._item_type(annotation)
+            annotation = bare(self._item_type(annotation))
         takes_record = Record in (annotation, get_origin(annotation))
         self._check_type(next(iter(get_args(annotation)), Any) if takes_record else annotation)
         return takes_record
@@ -124,15 +124,16 @@ class EventHandler(Definition):
 
     def _check_type(self, wanted: Any) -> None:
         """The topic decodes the events, so another annotation would be untrue. Only plain classes are compared."""
-        kind = self._codec.kind
+        wanted = bare(wanted)
+        kind = bare(self._codec.kind)
         if _is_plain_class(wanted) and _is_plain_class(kind) and wanted not in kind.__mro__:
             problem = f"handler {self.name} takes {wanted.__name__}, but its topic has the type {kind.__name__}"
             raise TypeError(f"{problem}; get the topic with mq.topic({self.topic!r}, type={wanted.__name__})")
         if get_origin(wanted) is list and self.batching is None and _is_plain_class(kind) and list not in kind.__mro__:
             raise TypeError(f"handler {self.name} takes a list, but would get one event at a time; pass batch_size")
 
-        declared = members_of(wanted)
-        delivered = [one for one in members_of(kind) if _is_plain_class(one) and one is not NoneType]
+        declared = members_in(wanted)
+        delivered = [one for one in members_in(kind) if _is_plain_class(one) and one is not NoneType]
         if self._types is not None:
             delivered = [one for one in delivered if issubclass(one, self._types)]
         others = [one for one in delivered if not any(base in declared for base in one.__mro__)]
@@ -215,10 +216,10 @@ def _chosen_types(given: object, codec: ValueCodec) -> tuple[type, ...]:
     Raises: TypeError, ValueError.
     """
     listed = given if isinstance(given, list | tuple) else [given]
-    chosen = tuple(member for one in listed for member in members_of(one))
+    chosen = tuple(member for one in listed for member in members_in(one))
     if not chosen:
         raise ValueError("types must not be empty; None stands for all")
-    known = [base for member in members_of(codec.kind) if _is_plain_class(member) for base in member.__mro__]
+    known = [base for member in members_in(codec.kind) if _is_plain_class(member) for base in member.__mro__]
     for one in chosen:
         if one is not NoneType and one not in known:
             raise TypeError(

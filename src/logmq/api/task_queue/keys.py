@@ -21,9 +21,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logmq.api.codec.json_losses import is_equal, is_secret
-from logmq.api.task_queue.conversion.changes import find_change, is_builtin
-from logmq.api.task_queue.conversion.fields import (
+from logmq.api.codec.annotated.changes import find_change, is_builtin
+from logmq.api.codec.annotated.fields import (
     Part,
     default_of,
     has_factory,
@@ -32,7 +31,8 @@ from logmq.api.task_queue.conversion.fields import (
     parts_of,
     without_root,
 )
-from logmq.api.task_queue.conversion.secrets import has_secrets, revealed
+from logmq.api.codec.annotated.secrets import has_secrets, revealed
+from logmq.api.codec.json_losses import is_equal, is_secret
 
 _KEY_SIZE = 16
 _NO_FORM = (TypeError, ValueError, RecursionError)

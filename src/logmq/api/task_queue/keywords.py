@@ -3,8 +3,8 @@
 from collections.abc import Collection, Set
 from typing import Annotated, Any, NamedTuple, get_args, get_origin
 
+from logmq.api.codec.annotated.annotations import class_of, field_annotations, substituted
 from logmq.api.codec.json_values import is_typed_dict
-from logmq.api.task_queue.conversion.annotations import class_of, field_annotations, substituted
 
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
 

@@ -7,20 +7,20 @@ from typing import Any, NoReturn, Protocol
 
 from msgspec import Raw
 
-from logmq.api.codec.json_values import UNRESOLVED
-from logmq.api.codec.plans import SCALARS
-from logmq.api.task_queue.celery_habits import advice_on_options
-from logmq.api.task_queue.conversion.annotations import resolved
-from logmq.api.task_queue.conversion.refusals import (
+from logmq.api.codec.annotated.annotations import resolved
+from logmq.api.codec.annotated.refusals import (
     advice_on_rows,
     fault_in_type,
     path_of_fault,
     reason,
     reason_without_secrets,
 )
-from logmq.api.task_queue.conversion.schemas import validation_error_in
-from logmq.api.task_queue.conversion.secrets import has_secrets
-from logmq.api.task_queue.conversion.values import ValueType
+from logmq.api.codec.annotated.schemas import validation_error_in
+from logmq.api.codec.annotated.secrets import has_secrets
+from logmq.api.codec.annotated.values import ValueType
+from logmq.api.codec.json_values import UNRESOLVED
+from logmq.api.codec.plans import SCALARS
+from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call

@@ -3,7 +3,7 @@
 import pytest
 from tests.unit.protocols.http.http_session import HttpStage
 
-from logmq.api.task_queue.conversion.unset.marked_json import Mark, Unset, marked_json
+from logmq.api.codec.annotated.unset.marked_json import Mark, Unset, marked_json
 
 
 @pytest.mark.parametrize("mark", Mark)

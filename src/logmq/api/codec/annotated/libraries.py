@@ -9,10 +9,22 @@ from contextlib import suppress
 from dataclasses import is_dataclass
 from functools import cached_property, partial
 from types import NoneType
-from typing import Any, NamedTuple, Union, get_args
+from typing import Any, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
+from logmq.api.codec.annotated.adapters import Adapter, pydantic_decoder, pydantic_encoder
+from logmq.api.codec.annotated.annotations import (
+    annotations_in,
+    class_of,
+    has_pydantic_part,
+    is_foreign,
+    with_enum_choices,
+)
+from logmq.api.codec.annotated.fields import reads_key
+from logmq.api.codec.annotated.schemas import node_name, nodes_in, pydantic
+from logmq.api.codec.annotated.secrets import SECRET_IN_RESULT, has_secrets, secrets_in
+from logmq.api.codec.annotated.unset.marked_json import decode_exactly
 from logmq.api.codec.json_losses import find_loss
 from logmq.api.codec.json_values import (
     BEYOND_MSGSPEC,
@@ -25,18 +37,6 @@ from logmq.api.codec.json_values import (
     json_decoder,
     json_encoder,
 )
-from logmq.api.task_queue.conversion.adapters import Adapter, pydantic_decoder, pydantic_encoder
-from logmq.api.task_queue.conversion.annotations import (
-    annotations_in,
-    class_of,
-    has_pydantic_part,
-    is_foreign,
-    with_enum_choices,
-)
-from logmq.api.task_queue.conversion.fields import reads_key
-from logmq.api.task_queue.conversion.schemas import node_name, nodes_in, pydantic
-from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, has_secrets, secrets_in
-from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly
 
 _NO_DATA = ("any", "callable", "generator", "is-instance", "is-subclass")
 """The core schemas of `object`, `Callable` and the like, which pydantic accepts although JSON cannot carry them."""
@@ -53,10 +53,7 @@ class Format(NamedTuple):
 def libraries_for(kind: Any, name: str, *, stores_secrets: bool) -> list[Library]:
     """The libraries to try, in order. Raises: TypeError: there is none; one of `BEYOND_MSGSPEC`."""
     libraries: list[Library] = []
-    if has_pydantic_part(kind):
-        with suppress(Exception):  # pydantic does not know one of the types
-            libraries.append(Pydantic(kind))
-    else:
+    if not has_pydantic_part(kind):
         try:
             libraries.append(Msgspec(kind, name))
         except TypeError:
@@ -64,19 +61,24 @@ def libraries_for(kind: Any, name: str, *, stores_secrets: bool) -> list[Library
         except BEYOND_MSGSPEC:
             if not is_known_to_pydantic(kind):
                 raise
-        with suppress(Exception):  # pydantic is missing, or does not know the types either
-            libraries += _fallbacks(kind, has_msgspec=bool(libraries), stores_secrets=stores_secrets)
+    if (other := pydantic_for(kind, has_msgspec=bool(libraries), refuses_secrets=not stores_secrets)) is not None:
+        libraries.append(other)
     if not libraries:
         raise TypeError(f"{name} cannot be stored as JSON")
     return libraries
 
 
-def _fallbacks(kind: Any, *, has_msgspec: bool, stores_secrets: bool) -> list[Library]:
-    if contains(kind, _is_pydantic_dataclass) or (not has_msgspec and contains(kind, is_dataclass)):
-        return [Pydantic(kind, strict=True)]  # as msgspec is for other dataclasses
-    if has_msgspec and not any(map(_may_need_pydantic, annotations_in(kind, enters_models=False))):
-        return []
-    return [Pydantic(kind, refuses_secrets=not stores_secrets)] if is_known_to_pydantic(kind) else []
+def pydantic_for(kind: Any, *, has_msgspec: bool, refuses_secrets: bool = False) -> Pydantic | None:
+    """pydantic, for the values of an annotation that msgspec cannot convert; None if it is not needed, or no help."""
+    with suppress(Exception):  # pydantic is missing, or does not know one of the types
+        if has_pydantic_part(kind):
+            return Pydantic(kind)
+        if contains(kind, _is_pydantic_dataclass) or (not has_msgspec and contains(kind, is_dataclass)):
+            return Pydantic(kind, strict=True)  # as msgspec is for other dataclasses
+        is_needed = not has_msgspec or any(map(_may_need_pydantic, annotations_in(kind, enters_models=False)))
+        if is_needed and is_known_to_pydantic(kind):
+            return Pydantic(kind, refuses_secrets=refuses_secrets)
+    return None
 
 
 def _may_need_pydantic(kind: Any) -> bool:
@@ -147,7 +149,7 @@ class Msgspec:
         self.load = json_decoder(kind, name, pydantic_decoder)
         self.is_read_by_pydantic = isinstance(getattr(self.load, "__self__", None), Adapter)
         """Whether pydantic reads the whole value, as it does for a union with a model."""
-        self._checks = ValueChecks(kind, name)
+        self._checks = ValueChecks(kind, name, members=get_args(kind) if get_origin(kind) is Union else ())
         self.accepted = self._checks.accepted
 
     @cached_property

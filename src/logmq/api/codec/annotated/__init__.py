@@ -1,5 +1,7 @@
 """Converts the arguments and the results of tasks to JSON and back, by their annotations. It knows nothing of jobs.
 
+Topics read their annotations and choose their libraries here too (../events.py).
+
 A value that has exactly the types of a lossless plan is written at once. Any other is written, read back and compared.
 
 values.py       the values of one annotation; start here

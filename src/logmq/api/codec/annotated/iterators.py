@@ -21,12 +21,12 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from logmq.api.codec.annotated.changes import UsedUp, is_builtin, is_only_iterable
+from logmq.api.codec.annotated.plans import ANYTHING, TypePlan, field_plans
+from logmq.api.codec.annotated.schemas import pydantic
 from logmq.api.codec.json_losses import fields_of
 from logmq.api.codec.json_values import is_model
 from logmq.api.codec.plans import SCALARS
-from logmq.api.task_queue.conversion.changes import UsedUp, is_builtin, is_only_iterable
-from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan, field_plans
-from logmq.api.task_queue.conversion.schemas import pydantic
 
 _REWINDABLE: tuple[type, ...] = (type(iter([])), type(iter(())))
 _WITH_ITEMS = (list, deque, MutableMapping)

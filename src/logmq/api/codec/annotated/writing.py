@@ -10,14 +10,14 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
+from logmq.api.codec.annotated.changes import Change, find_change, is_builtin, is_intact
+from logmq.api.codec.annotated.libraries import Format, Library, Pydantic
+from logmq.api.codec.annotated.plans import ANYTHING, TypePlan
+from logmq.api.codec.annotated.reading import Reader
+from logmq.api.codec.annotated.secrets import revealed_json
+from logmq.api.codec.annotated.unset.marked_json import marked_json
+from logmq.api.codec.annotated.unset.marking import Marking, as_inexact, with_inexact_marks
 from logmq.api.codec.json_values import Decoder
-from logmq.api.task_queue.conversion.changes import Change, find_change, is_builtin, is_intact
-from logmq.api.task_queue.conversion.libraries import Format, Library, Pydantic
-from logmq.api.task_queue.conversion.plans import ANYTHING, TypePlan
-from logmq.api.task_queue.conversion.reading import Reader
-from logmq.api.task_queue.conversion.secrets import revealed_json
-from logmq.api.task_queue.conversion.unset.marked_json import marked_json
-from logmq.api.task_queue.conversion.unset.marking import Marking, as_inexact, with_inexact_marks
 
 
 class Encoding(NamedTuple):

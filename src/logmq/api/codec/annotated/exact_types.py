@@ -13,11 +13,11 @@ from typing import Any
 
 import msgspec
 
+from logmq.api.codec.annotated.changes import has_zone_rules, is_intact
+from logmq.api.codec.annotated.fields import default_of, is_constant_default
+from logmq.api.codec.annotated.plans import TypePlan, field_plans
+from logmq.api.codec.annotated.unset.marked_json import NO_MARK, Mark
 from logmq.api.codec.plans import PlanCache, plan_of
-from logmq.api.task_queue.conversion.changes import has_zone_rules, is_intact
-from logmq.api.task_queue.conversion.fields import default_of, is_constant_default
-from logmq.api.task_queue.conversion.plans import TypePlan, field_plans
-from logmq.api.task_queue.conversion.unset.marked_json import NO_MARK, Mark
 
 _DEFAULT = bytes(Mark.DEFAULT.value)
 _OWN = bytes(Mark.OWN.value)

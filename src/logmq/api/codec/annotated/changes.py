@@ -9,9 +9,9 @@ from enum import Enum
 from itertools import count
 from typing import Any, NamedTuple
 
+from logmq.api.codec.annotated.plans import ANYTHING, UNCONSTRAINED, TypePlan, field_plans
 from logmq.api.codec.json_losses import fields_of, is_equal
 from logmq.api.codec.plans import SCALARS, generic_origin, plan_of
-from logmq.api.task_queue.conversion.plans import ANYTHING, UNCONSTRAINED, TypePlan, field_plans
 from logmq.values.arguments import native
 
 _SEQUENCES = (list, tuple, deque)

@@ -4,12 +4,12 @@ from collections.abc import Set
 from contextlib import suppress
 from typing import Any
 
+from logmq.api.codec.annotated.fields import parts_of, without_root
+from logmq.api.codec.annotated.schemas import model_plan, pydantic, validation_error_in
+from logmq.api.codec.annotated.unset.marked_json import BRANCHES, Unset, plain_json, unset_in
 from logmq.api.codec.json_losses import values_in
 from logmq.api.codec.json_values import is_model, json_encoder
 from logmq.api.codec.plans import FieldPlan
-from logmq.api.task_queue.conversion.fields import parts_of, without_root
-from logmq.api.task_queue.conversion.schemas import model_plan, pydantic, validation_error_in
-from logmq.api.task_queue.conversion.unset.marked_json import BRANCHES, Unset, plain_json, unset_in
 
 type MarkedField = tuple[Unset, Any, str, FieldPlan]
 """A mark, the model that has the field, the field's key in the JSON, and the field."""

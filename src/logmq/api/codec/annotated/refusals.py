@@ -6,12 +6,12 @@ from collections.abc import Callable, Mapping, Set
 from contextlib import suppress
 from typing import Any
 
+from logmq.api.codec.annotated.adapters import is_table
+from logmq.api.codec.annotated.annotations import class_of, is_foreign, paths_in
+from logmq.api.codec.annotated.libraries import is_known_to_pydantic
+from logmq.api.codec.annotated.schemas import is_from_pydantic, validation_error_in
 from logmq.api.codec.json_losses import fields_of, values_in
 from logmq.api.codec.json_values import UnencodableError, is_model
-from logmq.api.task_queue.conversion.adapters import is_table
-from logmq.api.task_queue.conversion.annotations import class_of, is_foreign, paths_in
-from logmq.api.task_queue.conversion.libraries import is_known_to_pydantic
-from logmq.api.task_queue.conversion.schemas import is_from_pydantic, validation_error_in
 
 _NAME_LENGTH_MAX = 100
 _PROBLEMS_SHOWN_MAX = 3

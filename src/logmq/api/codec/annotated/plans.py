@@ -12,9 +12,7 @@ from uuid import UUID
 
 import msgspec
 
-from logmq.api.codec.json_values import is_model, is_typed_dict
-from logmq.api.codec.plans import PlanCache
-from logmq.api.task_queue.conversion.annotations import (
+from logmq.api.codec.annotated.annotations import (
     annotations_in,
     class_of,
     field_annotations,
@@ -24,7 +22,9 @@ from logmq.api.task_queue.conversion.annotations import (
     is_unresolved,
     members_in,
 )
-from logmq.api.task_queue.conversion.schemas import model_plan
+from logmq.api.codec.annotated.schemas import model_plan
+from logmq.api.codec.json_values import is_model, is_typed_dict
+from logmq.api.codec.plans import PlanCache
 
 _JSON_SCALARS = frozenset({NoneType, bool, int, float, str})
 _SAFE_CLASSES = frozenset({NoneType, bool, int, str, UUID, date})

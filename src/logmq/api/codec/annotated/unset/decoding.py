@@ -15,16 +15,14 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.codec.json_losses import fields_of
-from logmq.api.codec.plans import SCALARS, FieldPlan
-from logmq.api.task_queue.conversion.fields import has_factory, is_constant_default, parts_of
-from logmq.api.task_queue.conversion.unset.marked_fields import (
+from logmq.api.codec.annotated.fields import has_factory, is_constant_default, parts_of
+from logmq.api.codec.annotated.unset.marked_fields import (
     encode_by_alias,
     invalid_keys,
     marked_fields,
     refused_keys,
 )
-from logmq.api.task_queue.conversion.unset.marked_json import (
+from logmq.api.codec.annotated.unset.marked_json import (
     BRANCHES,
     Mark,
     Unset,
@@ -35,7 +33,9 @@ from logmq.api.task_queue.conversion.unset.marked_json import (
     unset_in,
     without_marks,
 )
-from logmq.api.task_queue.conversion.unset.places import Place
+from logmq.api.codec.annotated.unset.places import Place
+from logmq.api.codec.json_losses import fields_of
+from logmq.api.codec.plans import SCALARS, FieldPlan
 
 _MASKED_SECRET = b'"**********"'
 _MISSING = object()

@@ -7,15 +7,15 @@ from typing import Any
 
 import msgspec
 
+from logmq.api.codec.annotated.fields import is_input_alias, parts_of
+from logmq.api.codec.annotated.libraries import Library, Msgspec
+from logmq.api.codec.annotated.plans import TypePlan
+from logmq.api.codec.annotated.secrets import refuse_masks
+from logmq.api.codec.annotated.unset.decoding import Decoding, restore_unset
+from logmq.api.codec.annotated.unset.marked_json import has_marks, set_part, tree_of, without_marks
+from logmq.api.codec.annotated.unset.outdated_nones import decode_without_outdated_nones
+from logmq.api.codec.annotated.unset.places import Place
 from logmq.api.codec.json_values import Decoder, Encoder
-from logmq.api.task_queue.conversion.fields import is_input_alias, parts_of
-from logmq.api.task_queue.conversion.libraries import Library, Msgspec
-from logmq.api.task_queue.conversion.plans import TypePlan
-from logmq.api.task_queue.conversion.secrets import refuse_masks
-from logmq.api.task_queue.conversion.unset.decoding import Decoding, restore_unset
-from logmq.api.task_queue.conversion.unset.marked_json import has_marks, set_part, tree_of, without_marks
-from logmq.api.task_queue.conversion.unset.outdated_nones import decode_without_outdated_nones
-from logmq.api.task_queue.conversion.unset.places import Place
 
 
 class Reader:

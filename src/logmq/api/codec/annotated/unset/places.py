@@ -8,11 +8,10 @@ from typing import Any, NamedTuple, get_args
 
 import msgspec
 
+from logmq.api.codec.annotated.annotations import arguments_of, class_of, field_types, is_declared_in_full, is_subclass
+from logmq.api.codec.annotated.fields import has_factory, reads_key
+from logmq.api.codec.annotated.schemas import pydantic
 from logmq.api.codec.plans import plan_of
-from logmq.api.codec.unions import field_types
-from logmq.api.task_queue.conversion.annotations import arguments_of, class_of, is_declared_in_full, is_subclass
-from logmq.api.task_queue.conversion.fields import has_factory, reads_key
-from logmq.api.task_queue.conversion.schemas import pydantic
 
 
 class Place:

@@ -3,18 +3,17 @@
 from collections.abc import Callable
 from typing import Any
 
-from logmq.api.codec.plans import SCALARS, FieldPlan
-from logmq.api.task_queue.conversion.changes import is_exact_copy
-from logmq.api.task_queue.conversion.fields import is_constant_default, parts_of, reads_key, without_root
-from logmq.api.task_queue.conversion.schemas import ModelPlan, model_plan
-from logmq.api.task_queue.conversion.unset.marked_fields import (
+from logmq.api.codec.annotated.changes import is_exact_copy
+from logmq.api.codec.annotated.fields import is_constant_default, parts_of, reads_key, without_root
+from logmq.api.codec.annotated.schemas import ModelPlan, model_plan
+from logmq.api.codec.annotated.unset.marked_fields import (
     invalid_keys,
     marked_fields,
     paired_extras,
     paired_items,
     refused_keys,
 )
-from logmq.api.task_queue.conversion.unset.marked_json import (
+from logmq.api.codec.annotated.unset.marked_json import (
     BRANCHES,
     Mark,
     Unset,
@@ -22,6 +21,7 @@ from logmq.api.task_queue.conversion.unset.marked_json import (
     marked_json,
     unset_in,
 )
+from logmq.api.codec.plans import SCALARS, FieldPlan
 
 _DEFAULT = Mark.DEFAULT  # looking up a member of an enum is slow
 _ARRAYS = (list, tuple, set, frozenset)

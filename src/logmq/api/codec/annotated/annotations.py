@@ -1,4 +1,4 @@
-"""Reads the annotations of a task, and rewrites those that msgspec or pydantic would not decode as a caller expects."""
+"""Reads the annotations of tasks and topics, and rewrites those that msgspec or pydantic would not decode as meant."""
 
 import inspect
 import sys
@@ -67,6 +67,13 @@ def members_in(kind: Any) -> list[Any]:
     return [type(None) if kind is None else kind]
 
 
+def bare(kind: Any) -> Any:
+    """An annotation without the aliases, metadata and qualifiers around it."""
+    while (inner := _unwrapped(kind)) is not kind:
+        kind = inner
+    return kind
+
+
 def _unwrapped(kind: Any) -> Any:
     """What an alias, a `NewType` or a qualifier stands for. Any other annotation is returned as it is."""
     origin = class_of(kind)
@@ -105,6 +112,16 @@ def field_annotations(owner: Any) -> dict[str, Any]:
     except (*UNRESOLVED, TypeError):
         hints = {name: hint for base in owner.__mro__[::-1] for name, hint in _annotations_of(base).items()}
     return hints if plan is None else {name: hints.get(name, Any) for name in plan.names}
+
+
+def field_types(owner: type) -> dict[str, Any]:
+    """The annotations of a class's fields by name, without metadata; none if they cannot be resolved."""
+    if hasattr(owner, "model_fields"):
+        return {name: field.annotation for name, field in owner.model_fields.items()}
+    try:
+        return get_type_hints(owner)
+    except NameError, AttributeError, TypeError:
+        return {}
 
 
 def annotations_in(kind: Any, *, enters_models: bool = True) -> Iterator[Any]:

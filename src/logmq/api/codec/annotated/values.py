@@ -7,19 +7,19 @@ from typing import Any
 
 import msgspec
 
+from logmq.api.codec.annotated.annotations import declares_secrets, may_have_secrets, with_lists, without_aliases
+from logmq.api.codec.annotated.changes import Change
+from logmq.api.codec.annotated.exact_types import exact_marks
+from logmq.api.codec.annotated.fields import has_set
+from logmq.api.codec.annotated.iterators import listed, replace_iterators
+from logmq.api.codec.annotated.libraries import libraries_for
+from logmq.api.codec.annotated.plans import TypePlan
+from logmq.api.codec.annotated.reading import Reader
+from logmq.api.codec.annotated.refusals import name_of
+from logmq.api.codec.annotated.secrets import SECRET_IN_RESULT, reveals_secret, secret_paths
+from logmq.api.codec.annotated.unset.marked_json import with_marks
+from logmq.api.codec.annotated.writing import Writer
 from logmq.api.codec.json_losses import is_equal
-from logmq.api.task_queue.conversion.annotations import declares_secrets, may_have_secrets, with_lists, without_aliases
-from logmq.api.task_queue.conversion.changes import Change
-from logmq.api.task_queue.conversion.exact_types import exact_marks
-from logmq.api.task_queue.conversion.fields import has_set
-from logmq.api.task_queue.conversion.iterators import listed, replace_iterators
-from logmq.api.task_queue.conversion.libraries import libraries_for
-from logmq.api.task_queue.conversion.plans import TypePlan
-from logmq.api.task_queue.conversion.reading import Reader
-from logmq.api.task_queue.conversion.refusals import name_of
-from logmq.api.task_queue.conversion.secrets import SECRET_IN_RESULT, reveals_secret, secret_paths
-from logmq.api.task_queue.conversion.unset.marked_json import with_marks
-from logmq.api.task_queue.conversion.writing import Writer
 from logmq.wire.masking import JsonPath
 
 _SAFE_INTEGERS = range(-(2**63), 2**63)

@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from logmq.api.codec.annotated.changes import is_exact_copy
 from logmq.api.codec.json_losses import fields_of
 from logmq.api.codec.plans import plan_of
-from logmq.api.task_queue.conversion.changes import is_exact_copy
 
 _EMPTY_COLLECTIONS = (list, dict, set, frozenset, tuple)
 """As default factories, these are only another way to write a constant."""

@@ -13,12 +13,12 @@ from typing import Any
 
 import msgspec
 
+from logmq.api.codec.annotated.changes import attributes_of, is_builtin
+from logmq.api.codec.annotated.fields import parts_of, without_root
+from logmq.api.codec.annotated.unset.marked_json import decode_exactly, has_marks, set_part
 from logmq.api.codec.json_losses import fields_of, is_secret
 from logmq.api.codec.json_values import Encoder
 from logmq.api.codec.plans import SCALARS
-from logmq.api.task_queue.conversion.changes import attributes_of, is_builtin
-from logmq.api.task_queue.conversion.fields import parts_of, without_root
-from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly, has_marks, set_part
 from logmq.wire.masking import MASK, JsonPath
 
 SECRET_IN_RESULT = "it has a secret, which a task cannot return"

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from logmq.api.task_queue.conversion.unset.marked_fields import marked_fields
-from logmq.api.task_queue.conversion.unset.marked_json import (
+from logmq.api.codec.annotated.unset.marked_fields import marked_fields
+from logmq.api.codec.annotated.unset.marked_json import (
     Mark,
     Unset,
     has_marks,
@@ -19,7 +19,7 @@ from logmq.api.task_queue.conversion.unset.marked_json import (
     unset_in,
     without_fields,
 )
-from logmq.api.task_queue.conversion.unset.places import Place
+from logmq.api.codec.annotated.unset.places import Place
 
 
 def decode_without_outdated_nones(stored: bytes, place: Place, decode: Callable[[bytes], Any]) -> Any:

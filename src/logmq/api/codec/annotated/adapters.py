@@ -14,12 +14,10 @@ from typing import Any
 
 import msgspec
 
-from logmq.api.codec.json_losses import is_equal, values_in
-from logmq.api.codec.json_values import Decoder, Encoder, dump_options, is_model, model_encoder
-from logmq.api.task_queue.conversion.changes import is_builtin
-from logmq.api.task_queue.conversion.iterators import listed, replace_iterators
-from logmq.api.task_queue.conversion.plans import ANYTHING
-from logmq.api.task_queue.conversion.schemas import (
+from logmq.api.codec.annotated.changes import is_builtin
+from logmq.api.codec.annotated.iterators import listed, replace_iterators
+from logmq.api.codec.annotated.plans import ANYTHING
+from logmq.api.codec.annotated.schemas import (
     DATA_ENTRIES,
     Node,
     is_node,
@@ -29,7 +27,9 @@ from logmq.api.task_queue.conversion.schemas import (
     pydantic,
     takes,
 )
-from logmq.api.task_queue.conversion.unset.marked_json import decode_exactly
+from logmq.api.codec.annotated.unset.marked_json import decode_exactly
+from logmq.api.codec.json_losses import is_equal, values_in
+from logmq.api.codec.json_values import Decoder, Encoder, dump_options, is_model, model_encoder
 
 _MODELS_MAX = 1024
 

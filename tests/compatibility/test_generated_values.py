@@ -1,7 +1,7 @@
 """Generated values that 0.10.0 accepted are stored and received as they were then, when no plan took part.
 
 Only corrections may differ: a value that 0.10.0 refused may be accepted, and one that it changed may arrive as it
-was sent.
+was sent. An event is refused if its decimals or bytes would be read back as text.
 """
 
 import json
@@ -23,6 +23,8 @@ KNOWN_DIFFERENCES = {
     1943: "a field under a serialization alias now counts as set, as it was sent; other parts still change",
 }
 """By seed."""
+UNRESTORED = re.compile(r"""raised TypeError: value.* is (Decimal\(|b').*, but would be read back as '""")
+"""The refusal of an event whose decimals or bytes no annotation restores."""
 EXPECTED_CASES = [
     r'"\t:1',
     r'"\t: ',
@@ -65,7 +67,7 @@ def private_parts(value: str) -> list[str]:
 def compare_messages(old: str, new: str, seed: int) -> None:
     """pydantic now takes the events that msgspec cannot carry, and gives its own reasons."""
     if not is_refusal(old):
-        assert new == old, seed
+        assert new == old or UNRESTORED.match(new), seed
     elif is_refusal(new):
         assert new.startswith("raised TypeError"), seed
 

@@ -37,7 +37,7 @@ PARTS = st.recursive(
 @example({"a": TIME, "b": {1: "lost", "1": "kept"}})
 def test_a_dict_is_refused_exactly_if_a_part_is_lost(kind: Any, value: dict[Any, Any]) -> None:
     codec = ValueCodec("events", kind, lambda: 0)
-    loss = find_loss(value, as_json(value), as_json)
+    loss = find_loss(value, as_json(value), as_json, is_event=True)
     if loss is None:
         assert codec.decode(codec.encode(value)) == as_json(value)
     else:

@@ -17,6 +17,7 @@ import pydantic
 import pytest
 
 import logmq
+from logmq.api.jobs.handles import bookmark_json
 from logmq.testing import Broker
 
 
@@ -80,6 +81,19 @@ class Renamed(msgspec.Struct, rename="camel"):
     top_level: float
 
 
+class Price(msgspec.Struct, rename="camel"):
+    net_amount: Decimal
+    note: Any = None
+
+
+class Row(msgspec.Struct, array_like=True, tag=True):
+    data: bytes
+
+
+class Rate(Enum):
+    LOW = Decimal("0.07")
+
+
 class Envelope(pydantic.BaseModel):
     body: Any
 
@@ -119,6 +133,14 @@ def topic_of(logmq_broker: Broker, logmq_topic: str):
         (dict, {"a": Login(password="hunter2")}, "value['a'].password is SecretStr"),
         (dict, {"a": Renamed(math.inf)}, "value['a'].top_level is inf"),
         (dict, {"a": np.datetime64("2030-01-01T00:00:00.000000001")}, "value['a'] is"),
+        (dict, {"price": Decimal(19)}, "value['price'] is Decimal('19'), but would be read back as '19'"),
+        (dict, {"a": [b"x"]}, "value['a'][0] is b'x', but would be read back as 'eA=='"),
+        (dict, {"a": bytearray(b"x")}, "read back as 'eA=='"),
+        (dict, {b"x": 1}, "read back as {'eA==': 1}"),
+        (dict, {"a": Price(Decimal(19))}, "value['a'].net_amount is Decimal('19')"),
+        (dict, {"a": Row(b"x")}, "value['a'].data is b'x'"),
+        (dict, {"a": pydantic.RootModel[Decimal](19)}, "value['a'].root is Decimal('19')"),
+        (Envelope, Envelope(body=Decimal(19)), "value.body is Decimal('19')"),
         (list[float], [2**53 + 1], "value[0] is"),
         (list[Created], [{"id": 1, "reason": "late"}], "read back as Created(id=1)"),
         (Created | Imported, Imported(1), "read back as Created(id=1)"),
@@ -177,8 +199,13 @@ def test_a_value_is_accepted_if_only_its_comparison_is_too_strict(topic_of, valu
     [
         (dict, {"a": datetime(2030, 1, 1, tzinfo=UTC)}, b'{"a":"2030-01-01T00:00:00Z"}'),
         (dict, {"a": UUID(int=0)}, b'{"a":"00000000-0000-0000-0000-000000000000"}'),
-        (dict, {1: Decimal("1.10"), 2: (1, {2})}, b'{"1":"1.10","2":[1,[2]]}'),
-        (list, [b"x", Color.RED, timedelta(days=1), msgspec.Raw(b"null")], b'["eA==",1,"P1D",null]'),
+        (dict, {1: 1.5, Decimal("2.0"): (1, {2})}, b'{"1":1.5,"2.0":[1,[2]]}'),
+        (dict[str, Decimal], {"a": Decimal("1.10")}, b'{"a":"1.10"}'),
+        (list[bytes], (b"x",), b'["eA=="]'),
+        (set[Decimal], [Decimal(1)], b'["1"]'),
+        (Price, Price(Decimal("1.10"), (1,)), b'{"netAmount":"1.10","note":[1]}'),
+        (list, [Rate.LOW], b'["0.07"]'),
+        (list, [Color.RED, timedelta(days=1), msgspec.Raw(b"null")], b'[1,"P1D",null]'),
         (list, [Created(1), Renamed(1.5), Aliased(amount=5)], b'[{"id":1},{"topLevel":1.5},{"Amount":5}]'),
         (list[int], (1, 2), b"[1,2]"),
         (set[int], [2, 1], b"[2,1]"),
@@ -192,6 +219,11 @@ def test_a_value_is_accepted_if_only_its_comparison_is_too_strict(topic_of, valu
 def test_a_value_that_only_changes_its_form_is_stored(topic_of, kind: Any, value: object, stored: bytes) -> None:
     topic_of(kind).send(value)
     assert [message.value for message in topic_of(bytes).read()] == [stored]
+
+
+def test_a_bookmark_may_still_have_decimals_and_bytes() -> None:
+    """Its reader names the type that restores them."""
+    assert bookmark_json({"total": Decimal(19), "cursor": b"x"}) == b'{"total":"19","cursor":"eA=="}'
 
 
 def test_arguments_may_be_timedeltas_and_numpy_scalars() -> None:

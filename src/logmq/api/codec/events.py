@@ -22,15 +22,17 @@ from logmq.api.codec.json_values import (
 )
 
 
-def event_conversions(kind: Any, name: str) -> Conversions:
+def event_conversions(kind: Any, name: str, *, allows_text: bool = False) -> Conversions:
     """The conversions for a topic's type, which refuse what would lose information.
+
+    With `allows_text`, decimals and bytes may come back as text. That is for results, progress and bookmarks.
 
     Raises: TypeError; one of `BEYOND_MSGSPEC`, if pydantic cannot read the type either.
     """
     if kind is object:
         kind = Any
     plain_kind = with_lists(without_aliases(kind))
-    checks = ValueChecks(kind, name, members=members_in(kind))
+    checks = ValueChecks(kind, name, members=members_in(kind), is_event=not allows_text)
     try:
         decode = json_decoder(with_enum_choices(plain_kind), name)
     except TypeError:

@@ -1,6 +1,7 @@
 """Compares a value with what is read back from its JSON, and finds the information that was lost on the way.
 
 A change of form is no loss: a `datetime` may come back as text, a tuple as a list, or a dataclass as a dict.
+Only the events of topics must not have decimals or bytes that come back as text, which readers would take for the value.
 """
 
 import reprlib
@@ -25,7 +26,10 @@ _MAPPINGS = (dict, Mapping)  # the first test is much faster
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 _WHOLE_AS_TEXT = frozenset({UUID, Decimal, bytes, date, datetime, time, timedelta})
 """The text of these classes has all of their information, while that of their subclasses may lack some."""
-_ALWAYS_WHOLE = _WHOLE_AS_TEXT | {str, int, bool, NoneType}
+_BINARY = (bytes, bytearray, memoryview)
+_MISLEADING_AS_TEXT = (Decimal, *_BINARY)
+"""The text of these classes works in place of their values, with wrong results: `"19" * 3` is `"191919"`."""
+_ALWAYS_WHOLE = (_WHOLE_AS_TEXT | {str, int, bool, NoneType}).difference(_MISLEADING_AS_TEXT)
 
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = 80
@@ -46,8 +50,13 @@ class Loss(NamedTuple):
         return f"value{self.path} is {_short.repr(self.sent)}, but would {fate}"
 
 
-def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss | None:
-    """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON."""
+def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_event: bool = False) -> Loss | None:
+    """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON.
+
+    If the value `is_event`, a decimal or bytes that have become text are lost too.
+    """
+    if is_event and type(decoded) is str and isinstance(sent, _MISLEADING_AS_TEXT) and not isinstance(sent, Enum):
+        return Loss("", sent, decoded)
     if (type(sent) in _WHOLE_AS_TEXT and type(decoded) is str) or is_equal(sent, decoded):
         return None
     if isinstance(sent, Enum) and not isinstance(decoded, Enum):
@@ -59,7 +68,7 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss
     elif isinstance(sent, _COLLECTIONS) or (type(sent).__name__ == "ndarray" and sent.ndim):
         pairs = _paired_items(sent, decoded)
     elif (fields := fields_of(sent)) is not None:
-        pairs = _paired_fields(sent, fields, decoded)
+        pairs = _paired_fields(sent, fields, _by_names(sent, decoded) if is_event else decoded)
         step = ".{}"
     else:
         return None if _is_scalar_kept(sent, decoded) else Loss("", sent, decoded)
@@ -67,9 +76,11 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss
     if pairs is None:
         return Loss("", sent, decoded)
     for key, before, after in pairs:
+        if is_event and isinstance(key, _BINARY) and isinstance(decoded, dict) and key not in decoded:
+            return Loss("", sent, decoded)
         if type(before) is type(after) and type(before) in SCALARS and before == after:  # saves most parts two calls
             continue
-        if (loss := find_loss(before, after, as_json)) is not None:
+        if (loss := find_loss(before, after, as_json, is_event=is_event)) is not None:
             return loss._replace(path=step.format(native(key)) + loss.path)
     return None
 
@@ -163,6 +174,21 @@ def _paired_fields(sent: object, fields: dict[str, object], decoded: Any) -> _Pa
     elif not isinstance(sent, generic_origin(type(decoded))) or not fields.keys() <= after.keys():
         return None
     return [(name, part, after.get(name, _UNSEEN)) for name, part in fields.items()]
+
+
+def _by_names(sent: object, decoded: Any) -> Any:
+    """If an object has come back as a dict or a list, its parts by the names of the fields that they stand for."""
+    plan = plan_of(type(sent))
+    assert plan is not None
+    if getattr(sent, "__pydantic_root_model__", False) and decoded is not None and fields_of(decoded) is None:
+        return {"root": decoded}
+    if type(decoded) is dict:
+        renamed = {name: decoded[alias] for name, alias in plan.aliases.items() if alias in decoded}
+        return renamed | decoded
+    if type(decoded) is list and isinstance(sent, msgspec.Struct):
+        parts = decoded if sent.__struct_config__.tag is None else decoded[1:]
+        return dict(zip(plan.names, parts, strict=False))
+    return decoded
 
 
 # -- values without parts ----------------------------------------------------------------------------------------------

@@ -6,7 +6,7 @@ import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, lru_cache, partial
+from functools import lru_cache, partial
 from typing import Any, NoReturn, overload
 
 import msgspec
@@ -106,9 +106,11 @@ def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]
     return {codec.topic: codec for codec in map(codec_of, topics)}
 
 
-@cache
-def _json_codec() -> ValueCodec:
-    return ValueCodec("results", Any, int)
+@lru_cache(maxsize=256)
+def _encoder_of(kind: Any) -> Callable[[Any], bytes]:
+    from logmq.api.codec.events import event_conversions  # noqa: PLC0415 - most workers do not need it
+
+    return event_conversions(kind, _name_of(kind), allows_text=True).encode
 
 
 def _json_of(value: object, what: str, size_max: int) -> bytes:
@@ -116,7 +118,7 @@ def _json_of(value: object, what: str, size_max: int) -> bytes:
 
     Raises: TypeError, MessageTooLarge.
     """
-    encoded = bytes(value) if isinstance(value, msgspec.Raw) else _json_codec().encode(value)
+    encoded = bytes(value) if isinstance(value, msgspec.Raw) else _encoder_of(Any)(value)
     if len(encoded) > size_max:
         raise ServerError(
             "MESSAGE_TOO_LARGE", str(MessageTooLarge(len(encoded), size_max, what + " can have at most {}"))
@@ -140,13 +142,8 @@ def bookmark_json(value: object) -> bytes:
     for part in parts:
         if hasattr(part, "model_validate_json"):  # a field that it cannot read back would silently get its default
             model: type = type(part)
-            _codec_of(model).encode(part)
+            _encoder_of(model)(part)
     return json
-
-
-@lru_cache(maxsize=256)
-def _codec_of(model: Any) -> ValueCodec:
-    return ValueCodec("bookmarks", model, int)
 
 
 @lru_cache(maxsize=256)

@@ -7,7 +7,13 @@ which a task uses pydantic too. Unlike the JSON of a task, that of an event has 
 from contextlib import suppress
 from typing import Any
 
-from logmq.api.codec.annotated.annotations import members_in, with_enum_choices, with_lists, without_aliases
+from logmq.api.codec.annotated.annotations import (
+    is_unresolved,
+    members_in,
+    with_enum_choices,
+    with_lists,
+    without_aliases,
+)
 from logmq.api.codec.annotated.libraries import Pydantic, pydantic_for
 from logmq.api.codec.annotated.refusals import reason
 from logmq.api.codec.annotated.schemas import validation_error_in
@@ -36,7 +42,8 @@ def event_conversions(kind: Any, name: str, *, allows_text: bool = False) -> Con
     try:
         decode = json_decoder(with_enum_choices(plain_kind), name)
     except TypeError:
-        if (pydantic := pydantic_for(plain_kind, has_msgspec=False)) is None or kind is None:
+        is_type = kind is not None and not is_unresolved(kind)  # pydantic would look a name up in its caller's frame
+        if not is_type or (pydantic := pydantic_for(plain_kind, has_msgspec=False)) is None:
             raise
         return _WithPydantic(checks, None, pydantic).conversions()
     except BEYOND_MSGSPEC:

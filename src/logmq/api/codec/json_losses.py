@@ -1,7 +1,7 @@
 """Compares a value with what is read back from its JSON, and finds the information that was lost on the way.
 
 A change of form is no loss: a `datetime` may come back as text, a tuple as a list, or a dataclass as a dict.
-Only the events of topics must not have decimals or bytes that come back as text, which readers would take for the value.
+But in the events of topics, decimals and bytes must not come back as text, which readers would take for the value.
 """
 
 import reprlib

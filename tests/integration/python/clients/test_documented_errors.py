@@ -166,7 +166,7 @@ CALLS = {
     logmq.DecodeError: ["list(log.topic('t', type=dict).read())[0].value"],
     logmq.InvalidConfig: ["logmq.Broker(sync='sometimes')", "logmq.Broker(no_such=1)", "logmq.Broker(port=-1)"],
     TypeError: [
-        "log.topic('t', type=complex)",
+        "log.topic('t', type=Exception)",
         "log.topic('t', type='dict')",
         "topic.send(1)",
         "topic.send(b'', delay='1s')",

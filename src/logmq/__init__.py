@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from logmq.api.tables.blocking import Table
     from logmq.api.task_queue.current_job import CurrentJob, current_job
     from logmq.api.task_queue.enqueueing import BoundTask
-    from logmq.api.task_queue.jobs import AsyncTaskJob, TaskFailed, TaskJob, TaskStatus
+    from logmq.api.task_queue.jobs import AsyncTaskJob, TaskFailed, TaskJob, TaskStatus, UnreadableResult
     from logmq.api.task_queue.limit import Limit
     from logmq.api.task_queue.middleware import Middleware, TaskCall
     from logmq.api.task_queue.options import PROVIDED
@@ -114,7 +114,7 @@ __all__ = [
     "Snooze", "StartupError", "Subscription", "Table", "Task", "TaskCall", "TaskFailed", "TaskInfo", "TaskJob",
     "TaskState", "TaskStatus", "TimedOut", "Topic", "TopicExists", "TopicInfo", "Transaction", "Tree", "TreeStatus",
     "UnknownGroup", "UnknownJob", "UnknownPartition", "UnknownQueue", "UnknownSchedule", "UnknownTopic",
-    "UnreadableBatch", "Worker", "WorkerInfo", "WrongJobState", "__version__", "current_job",
+    "UnreadableBatch", "UnreadableResult", "Worker", "WorkerInfo", "WrongJobState", "__version__", "current_job",
 ]  # fmt: skip
 
 _MODULES = {
@@ -134,7 +134,7 @@ _MODULES = {
     "logmq.api.record": "GroupInfo GroupPartitionInfo PartitionInfo Receipt Record TopicInfo",
     "logmq.api.tables.asynchronous": "AsyncTable",
     "logmq.api.tables.blocking": "Table",
-    "logmq.api.task_queue.jobs": "AsyncTaskJob TaskFailed TaskJob TaskStatus",
+    "logmq.api.task_queue.jobs": "AsyncTaskJob TaskFailed TaskJob TaskStatus UnreadableResult",
     "logmq.api.task_queue.current_job": "CurrentJob current_job",
     "logmq.api.task_queue.enqueueing": "BoundTask",
     "logmq.api.task_queue.limit": "Limit",

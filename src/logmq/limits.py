@@ -256,6 +256,8 @@ JOB_REFUSERS_MAX = 64
 and the workers that have refused one such job. Beyond that, jobs are only snoozed."""
 
 JOB_RESULT_SIZE_MAX = MIB
+JOB_RESULT_PROBLEM_LENGTH_MAX = 1000
+"""The characters that say what JSON has changed about a result. Each of their bytes is stored as eight."""
 JOB_PROGRESS_SIZE_MAX = 4 * KIB
 """Bytes of JSON. A result passes through the queue's log, and progress is in memory while its job runs."""
 

@@ -506,6 +506,7 @@ export interface components {
             interruptions?: number;
             tree?: string | null;
             enqueued_by?: string | null;
+            result_problem?: string | null;
         };
         JobRecord: {
             id: string;
@@ -525,6 +526,7 @@ export interface components {
             interruptions?: number;
             tree?: string | null;
             enqueued_by?: string | null;
+            result_problem?: string | null;
         };
         KeyList: {
             keys: components["schemas"]["KeyLine"][];

@@ -60,6 +60,7 @@ class JobRecord:
     job that is done, or says why the job never started. `duplicate_of` is the uuid, or else the id, of the job that
     does the work of a duplicate, and `unique` says whether that duplicate had a unique key. `release` is that of the
     worker, if it was started with one. `snoozes` and `interruptions` count the earlier runs that used no attempt.
+    `result_problem` says what JSON has changed about the return value of a job that is done.
 
     A job of Celery is `"acknowledged"`, and has no `started`, until its worker reports how the task has run. After
     `"retried"`, such a task goes on as a new job.
@@ -77,6 +78,7 @@ class JobRecord:
     unique: bool = False
     snoozes: int = field(default=0, compare=False)
     interruptions: int = field(default=0, compare=False)
+    result_problem: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +94,8 @@ class JobInfo(Generic[T_co]):  # noqa: UP046
 
     `outcome` is `"done"` if the job has a `result`, and `"cancelled"` if it was cancelled, even while it still runs.
     It is `None` for any other job, and after the group's `result_retention`. `progress` is what a running job has last
-    reported. Both `result` and `progress` are decoded JSON.
+    reported. Both `result` and `progress` are decoded JSON. `result_problem` says that `result` is not what the task
+    has returned, and what JSON has changed about that value.
 
     `snooze_reason` says why a worker has put the job off, for example because it lacks the job's task. It is `None`
     once the job starts again. `waits_for` says for which other jobs a waiting job waits. `wait_reason` is a sentence
@@ -129,6 +132,7 @@ class JobInfo(Generic[T_co]):  # noqa: UP046
     in_queue: bool = False
     tree: str | None = None
     enqueued_by: str | None = None
+    result_problem: str | None = None
 
     @property
     def has_ended(self) -> bool:

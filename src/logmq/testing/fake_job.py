@@ -117,9 +117,8 @@ def _parent(task: object, result: object) -> FoundParent:
     job: JobInfo[bytes] = JobInfo(uuid, "finished", 0, None, None, None, None, uuid=uuid, task=task.name)
     if isinstance(result, BaseException):
         return FoundParent(uuid, replace(job, state="failed", in_queue=True, attempts=1, error=reason_text(result)))
-    return FoundParent(
-        uuid, replace(job, state="done", outcome="done", result=task._definition.signature.encode_result(result))
-    )
+    json, problem = task._definition.signature.encode_result(result)
+    return FoundParent(uuid, replace(job, state="done", outcome="done", result=json, result_problem=problem))
 
 
 class _Job(AsyncJob[bytes], eq=False):

@@ -39,7 +39,7 @@ class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
     `enqueued_ms` come from the job's message. `release` is that of the worker, if it has named one. `unique` is set
     only for a duplicate whose call had a unique key. `snoozes` and `interruptions` count the earlier runs that
     used no attempt. For a member of a tree, `tree` is the `uuid` of the root, and `enqueued_by` that of the job which
-    has enqueued the member.
+    has enqueued the member. `result_problem` says what JSON has changed about the return value of a job that is done.
 
     A Celery worker acknowledges a task whether or not it succeeds. So its record says `acknowledged`, and has no
     `started_ms`, until the worker reports how the task has run. After `retried`, such a task goes on as a new job.
@@ -62,6 +62,7 @@ class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
     interruptions: int = 0
     tree: str | None = None
     enqueued_by: str | None = None
+    result_problem: str | None = None
 
 
 def new_uuid(now_ms: int) -> str:

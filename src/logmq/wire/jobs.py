@@ -427,6 +427,8 @@ class Ack(Struct, frozen=True, array_like=True):
     """For a snooze: for how long no job may start that has the same key in its limit."""
     has_long_backoff: bool = False
     """For RETRY: whether the job's own back-off is above a minute, so that no queue may shorten the delay."""
+    result_problem: str = ""
+    """For DONE with a result: what JSON has changed about the task's return value."""
 
     @property
     def is_snooze(self) -> bool:
@@ -507,8 +509,9 @@ class JobReport(Struct, frozen=True, array_like=True):
     lock_expires_ms: int | None = None
     is_cancelled: bool = False
     result: bytes | None = None
+    """The result as it is stored, which `split_result` reads. It is left out of lists."""
     progress: bytes | None = None
-    """The job's progress as JSON. `result` is JSON too, and is left out of lists."""
+    """The job's progress as JSON."""
     snooze_reason: str = ""
     """Why a worker has put it off, until it starts again."""
     ended: JobRecord | None = None

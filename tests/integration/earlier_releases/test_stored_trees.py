@@ -21,7 +21,7 @@ from tests.integration.archives import client_of
 from tests.support.waiting import until
 
 import logmq
-from logmq.wire.changed_results import problem_of_result
+from logmq.wire.changed_results import stored_result
 
 SOON_AFTERWARDS = datetime(2027, 1, 8, 18, 40, tzinfo=UTC)
 WAIT_S = 60
@@ -107,4 +107,11 @@ def test_stored_limits_keep_their_places_their_rate_and_their_override(shop):
 def test_a_stored_result_keeps_the_mark_that_json_has_changed_it(shop):
     answer = httpx2.get(f"http://127.0.0.1:{shop.mq.port}/groups/shop/jobs/{shop.uuids['price']}", verify=False)
     assert answer.json()["result"] == "19.90"
-    assert "changes from Decimal to str" in problem_of_result(answer.content)
+    assert "changes from Decimal to str" in answer.json()["result_problem"]
+
+
+def test_only_clients_of_protocol_4_get_the_mark_as_white_space(shop):
+    url = f"http://127.0.0.1:{shop.mq.port}/groups/shop/jobs/{shop.uuids['price']}"
+    old, new = [httpx2.get(url, params={"logmq_protocol": number}, verify=False) for number in (4, 5)]
+    assert stored_result(b'"19.90"', new.json()["result_problem"]) in old.content
+    assert b"\t" not in new.content

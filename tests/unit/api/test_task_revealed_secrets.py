@@ -68,7 +68,7 @@ def test_a_masked_default_in_a_result_is_not_refused():
     class Settings(BaseModel):
         password: SecretStr = SecretStr(PASSWORD)
 
-    assert PASSWORD.encode() not in bytes(signature(Settings).encode_result(Settings()))
+    assert PASSWORD.encode() not in bytes(signature(Settings).encode_result(Settings()).json)
 
 
 @pytest.mark.parametrize(("kind", "value"), [(list[Question | Answer], MESSAGES), (Open, Open(login=LOGIN))])

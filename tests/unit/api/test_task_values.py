@@ -25,6 +25,7 @@ from typing_extensions import TypeAliasType  # noqa: UP035 - it is another class
 from logmq.api.task_queue import messages
 from logmq.api.task_queue.options import task_options
 from logmq.api.task_queue.signature import TaskSignature
+from logmq.wire.changed_results import split_result, stored_result
 
 T = TypeVar("T")
 
@@ -367,7 +368,7 @@ def test_the_alias_of_pydantic_for_any_json_arrives():
 
 def test_other_readers_see_all_fields_of_a_model():
     stored = signature(Address).encode_result(Address(street="Baker Street"))
-    assert json.loads(bytes(stored)) == {"city": "London", "street": "Baker Street"}
+    assert json.loads(bytes(stored.json)) == {"city": "London", "street": "Baker Street"}
 
 
 @pytest.mark.parametrize("kind", [Iterable[int], Iterable[int] | None, Iterable[pydantic.PositiveInt]])
@@ -448,16 +449,18 @@ def test_a_result_that_json_changes_is_stored_but_cannot_be_read(kind, value, ar
     assert not caplog.records
 
     stored = signature(kind).encode_result(value)
-    assert json.loads(bytes(stored)) == json.loads(bytes(lenient.encode_result(value)))
+    assert stored.json == lenient.encode_result(value).json
     with pytest.raises(TypeError, match=r"the return value.* when it is stored as JSON; annotate it"):
         lenient.decode_result(stored)
 
 
 def test_no_return_value_is_taken_for_the_mark_of_a_changed_result():
     task = signature()
-    marked = bytes(task.encode_result(Decimal(1)))
+    marked = stored_result(b'"1"', "it has changed \N{SNOWMAN}")
+    assert split_result(marked) == (b'"1"', "it has changed \N{SNOWMAN}")
     for value in (json.loads(marked), marked.decode(), {"logmq-changed": "x", "json": 1}):
-        assert task.decode_result(task.encode_result(value)) == value
+        stored = bytes(task.encode_result(value).json)
+        assert split_result(stored) == (stored, None)
 
 
 @pytest.mark.parametrize(

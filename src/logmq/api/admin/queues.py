@@ -38,6 +38,7 @@ from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import check_count, check_number, checked
 from logmq.wire import job_records
+from logmq.wire.changed_results import split_result
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -487,6 +488,7 @@ class QueueAdmin:
             interruptions=job.interruptions,
             tree=job.tree,
             enqueued_by=job.enqueued_by,
+            result_problem=job.result_problem,
         )
 
 
@@ -502,6 +504,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
     """A job that came in one of LogMQ's own requests. Unless it is decoded, its result is a `msgspec.Raw`."""
     task, uuid = job.identity()
     tree, enqueued_by = job.place_in_tree()
+    result, result_problem = split_result(job.result)
     decode = msgspec.json.decode if decodes_result else msgspec.Raw
     return JobInfo(
         id=str(job.id),
@@ -513,7 +516,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
         worker=job.worker or None,
         message=None if job.record is None else record_from(topic, job.id.partition, job.record),
         outcome=job.outcome,
-        result=None if job.result is None else decode(job.result),
+        result=None if result is None else decode(result),
         progress=None if job.progress is None else msgspec.json.decode(job.progress),
         snooze_reason=job.snooze_reason or None,
         uuid=uuid,
@@ -526,6 +529,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
         interruptions=job.interruptions,
         tree=tree,
         enqueued_by=enqueued_by,
+        result_problem=result_problem,
     )
 
 
@@ -544,6 +548,7 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
         unique=record.unique,
         snoozes=record.snoozes,
         interruptions=record.interruptions,
+        result_problem=record.result_problem,
     )
 
 

@@ -151,6 +151,8 @@ class Attempt(Struct, eq=False):
     """How many requests with `ack` may have reached the broker, including those under way."""
     is_in_doubt: bool = False
     """Whether the broker may have applied `ack` without the worker learning of it."""
+    result_problem: str = ""
+    """What JSON has changed about the return value that `result` stands for."""
     result_error: LogMQError | None = None
     """Why `ack` is a failure in place of the result that the program has set."""
 
@@ -381,6 +383,8 @@ class Attempt(Struct, eq=False):
 
         result = self.result if outcome is Outcome.DONE else None
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
+        if result is not None and self.result_problem:
+            ack = replace(ack, result_problem=self.result_problem)
         if outcome is Outcome.RETRY and self._has_long_backoff():
             ack = replace(ack, has_long_backoff=True)
         if self.last_save is not None and outcome in {Outcome.SAVE, Outcome.DONE}:

@@ -149,9 +149,8 @@ class WorkerState:
         size = 0
         for number, attempt in enumerate(attempts):
             assert attempt.ack is not None
-            size += (
-                _ACK_SIZE + _SIZE_PER_JOB * len(attempt.others) + len(attempt.ack.json or attempt.ack.reason.encode())
-            )
+            content = attempt.ack.json or attempt.ack.reason.encode()
+            size += _ACK_SIZE + _SIZE_PER_JOB * len(attempt.others) + len(content) + len(attempt.ack.result_problem)
             if number and size > attempt.result_size_max:
                 return attempts[:number]
         return attempts

@@ -24,6 +24,7 @@ from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.celery_habits import JOB_METHODS, no_such_attribute
 from logmq.api.task_queue.current import must_be_awaited, task_context
 from logmq.api.task_queue.merging import Original, merged_into
+from logmq.api.task_queue.signature import EncodedResult
 from logmq.api.worker.databases import django
 from logmq.client.errors import ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
@@ -31,6 +32,7 @@ from logmq.errors import JobFinished, LogMQError, UnknownJob, UnknownQueue, Unkn
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import checked
+from logmq.wire.changed_results import split_result
 from logmq.wire.http.outboxes import RefusedRow
 from logmq.wire.job_lookups import JobLookup
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
@@ -74,6 +76,16 @@ class _RecordSlot:
     _enqueued_by: str | None
 
 
+@dataclass(frozen=True, slots=True)
+class UnreadableResult:
+    """Stands for the return value in the status of a job that is done, if `result()` raises `TypeError`.
+
+    `problem` says why. Unlike `None`, it cannot be taken for what the task has returned.
+    """
+
+    problem: str
+
+
 @dataclass(frozen=True, slots=True, init=False)
 class TaskStatus[R](_RecordSlot):
     """What is known about a job of a task.
@@ -87,8 +99,8 @@ class TaskStatus[R](_RecordSlot):
     has last reported, `result` is the return value of one that is done and keeps its result, and `error` says why the
     last attempt failed, with its traceback.
 
-    `problem` says that workers have put the job off because their code cannot run it, or why `result` is None: JSON
-    would have changed the return value, or the stored value no longer fits the return type.
+    `problem` says that workers have put the job off because their code cannot run it, or why `result` is an
+    `UnreadableResult`: JSON would have changed the return value, or the stored value no longer fits the return type.
     """
 
     state: TaskState
@@ -609,13 +621,14 @@ class _JobOfTask[R]:
         if state in {"cancelled", "expired"} and job.ended is not None and not job.ended.attempts:
             error = job.ended.error
 
-        result = None
+        result: Any = None
         problem = job.snooze_reason
         if job.outcome == "done":
             try:
-                result = self._definition.signature.decode_result(job.result)
+                result = self._definition.signature.decode_result(EncodedResult(job.result, job.result_problem))
             except TypeError as misfit:
                 problem = str(misfit)
+                result = UnreadableResult(problem)
         status: TaskStatus[R] = TaskStatus(
             state,
             attempts,
@@ -631,7 +644,7 @@ class _JobOfTask[R]:
         status._in_tree(job.tree, job.enqueued_by)
         return status._with_runs(job.bookmark, job.runs, (job.ended or job).snoozes)
 
-    def _decoded(self, result: Raw) -> R:
+    def _decoded(self, result: EncodedResult) -> R:
         """Convert the JSON of the job's result to the task's return type. Raises: TypeError."""
         try:
             return cast(R, self._definition.signature.decode_result(result))
@@ -641,7 +654,7 @@ class _JobOfTask[R]:
     def _result_of(self, job: JobInfo[bytes]) -> R:
         """The return value of a job that has ended. Raises: TaskFailed, if the job has no result; TypeError."""
         if job.outcome == "done":
-            return self._decoded(job.result)
+            return self._decoded(EncodedResult(job.result, job.result_problem))
 
         status = self._status_of(job)
         if status.state == "failed":
@@ -708,7 +721,7 @@ class TaskJob[R](_JobOfTask[R]):
             return self._result_of(self._ended)
         began_s = monotonic()
         if (result := self._quick_result(wait_s)) is not None:
-            return self._decoded(Raw(result))
+            return self._decoded(result)
 
         spent_s = monotonic() - began_s
         is_in_task = _is_in_task()  # the client's event loop has another context
@@ -717,7 +730,7 @@ class TaskJob[R](_JobOfTask[R]):
             job = self._run(lambda admin: watched(self._wait_in(admin, wait_s, uuids, spent_s, is_in_task=is_in_task)))
         return self._result_of(job)
 
-    def _quick_result(self, wait_s: float | None) -> bytes | None:
+    def _quick_result(self, wait_s: float | None) -> EncodedResult | None:
         """Wait a moment on a direct link, and return the job's encoded result if the job is done by then.
 
         Returns None in every other case, including a failed job, which is then left to `_wait`.
@@ -730,7 +743,8 @@ class TaskJob[R](_JobOfTask[R]):
         if job is None or job.outcome != "done":
             return None
         is_this_job = job.identity() == (self._task.name[:TASK_NAME_LENGTH_MAX], self._uuid)  # see `_check`
-        return job.result if is_this_job else None
+        json, problem = split_result(job.result)
+        return EncodedResult(Raw(json), problem) if is_this_job and json is not None else None
 
     def history(self) -> list[JobRecord]:
         """Return the records of the attempts that have ended, the oldest first."""

@@ -9,12 +9,12 @@ from copy import copy
 from typing import Any
 from uuid import UUID
 
-from msgspec import Raw, Struct
+from msgspec import Struct
 from msgspec.structs import force_setattr
 
 from logmq.api.codec.json_losses import fields_of
 from logmq.api.task_queue.jobs import AsyncTaskJob, TaskJob
-from logmq.wire.changed_results import problem_of_result
+from logmq.api.task_queue.signature import EncodedResult
 
 _COLLECTIONS = (list, tuple, set, frozenset)
 
@@ -39,7 +39,7 @@ def _encode_with_jobs[T](encode: Callable[[object], T], value: object, refusal: 
             return encode(_without_jobs(value, _as_uuid))
         return encode(_without_jobs(value, lambda _: None))
 
-    if isinstance(stored, Raw) and problem_of_result(bytes(stored)) is not None:  # the return type may be `UUID`
+    if isinstance(stored, EncodedResult) and stored.problem is not None:  # the return type may be `UUID`
         with suppress(refusal, ValueError):
             return encode(_without_jobs(value, _as_uuid))
     return stored

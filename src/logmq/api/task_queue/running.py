@@ -381,7 +381,9 @@ def _finish(context: TaskContext, task: Definition, value: object) -> None:
         _fail_for_good(job, RuntimeError(forgotten))
     elif task.options.keeps_result and attempt.ack is None:
         try:
-            job.set_result(encode_returned(cast(TaskSignature, task.signature).encode_result, value))
+            result = encode_returned(cast(TaskSignature, task.signature).encode_result, value)
+            job.set_result(result.json)
+            attempt.result_problem = result.problem or ""
         except (TypeError, MessageTooLarge) as error:
             _fail_for_good(job, error)
 

@@ -3,11 +3,12 @@
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
-from typing import Any, NoReturn, Protocol
+from typing import Any, NamedTuple, NoReturn, Protocol
 
 from msgspec import Raw
 
 from logmq.api.codec.annotated.annotations import resolved
+from logmq.api.codec.annotated.changes import Change
 from logmq.api.codec.annotated.refusals import (
     advice_on_rows,
     fault_in_type,
@@ -25,8 +26,8 @@ from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
+from logmq.limits import JOB_RESULT_PROBLEM_LENGTH_MAX
 from logmq.values.signatures import signature_of
-from logmq.wire.changed_results import changed_result, problem_of_result
 from logmq.wire.masking import JsonPath, announcement
 
 _log = logger("logmq.jobs")
@@ -64,6 +65,14 @@ class SignatureOptions(Protocol):
     @property
     def provided(self) -> frozenset[str]:
         """The parameters whose values come from middleware."""
+
+
+class EncodedResult(NamedTuple):
+    """The JSON of a return value."""
+
+    json: Raw
+    problem: str | None = None
+    """What JSON has changed about the value, if the task does not accept such changes."""
 
 
 class TaskSignature:
@@ -234,16 +243,25 @@ class TaskSignature:
         default = inspect.Parameter.empty if declared is None else declared.default
         return argument_input(self._types[parameter].as_received(sent, stored), stored, default)
 
-    def encode_result(self, value: object) -> Raw:
+    def encode_result(self, value: object) -> EncodedResult:
         """Check and encode a return value. If JSON would change the value, the result says so. Raises: TypeError."""
-        return self._encode(_RETURN, value)
+        kind = self._return_type
+        try:
+            stored, change = kind.encode(value)
+        except Exception as error:  # the user's serializers and validators may raise anything
+            self._refuse(_RETURN, value, error)
+        if change is None or not self._refuses_changes:
+            return EncodedResult(Raw(stored))
 
-    def decode_result(self, result: Raw) -> Any:
+        problem = self._problem_of(_RETURN, change)[:JOB_RESULT_PROBLEM_LENGTH_MAX]
+        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
+        return EncodedResult(Raw(stored), problem)
+
+    def decode_result(self, result: EncodedResult) -> Any:
         """Check and decode a return value. Raises: TypeError."""
-        stored = bytes(result)
-        if (problem := problem_of_result(stored)) is not None:
-            raise TypeError(problem)
-        return self._decode(_RETURN, stored)
+        if result.problem is not None:
+            raise TypeError(result.problem)
+        return self._decode(_RETURN, bytes(result.json))
 
     def _convert[T](
         self, convert: Callable[[str, Any], T], args: Sequence[object], kwargs: Mapping[str, object]
@@ -275,21 +293,19 @@ class TaskSignature:
         return self._return_type if parameter == _RETURN else self._types[parameter]
 
     def _encode(self, parameter: str, value: object) -> Raw:
-        """The JSON of one argument, or of the return value. Raises: TypeError, also if an argument would change."""
-        kind = self._type(parameter)
+        """The JSON of one argument. Raises: TypeError, also if the argument would change."""
         try:
-            stored, change = kind.encode(value)
+            stored, change = self._types[parameter].encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
             self._refuse(parameter, value, error)
-        if change is None or not self._refuses_changes:
-            return Raw(stored)
+        if change is not None and self._refuses_changes:
+            raise TypeError(self._problem_of(parameter, change))
+        return Raw(stored)
 
+    def _problem_of(self, parameter: str, change: Change) -> str:
+        """Say what JSON changes about an argument or the return value, and what to do about that."""
         what = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
-        problem = f"{what}; {change.remedy}. To accept such changes, give the task strict=False"
-        if parameter != _RETURN:
-            raise TypeError(problem)
-        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
-        return Raw(changed_result(problem, stored))
+        return f"{what}; {change.remedy}. To accept such changes, give the task strict=False"
 
     def _warn_once(self, parameter: str, message: str) -> None:
         if parameter not in self._reported:

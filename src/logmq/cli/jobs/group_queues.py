@@ -38,7 +38,6 @@ from logmq.remote.calls import call
 from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
 from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
-from logmq.wire.changed_results import problem_of_result
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -235,6 +234,8 @@ def print_job(found: JobAnswer, *, is_for_a_person: bool = True) -> None:
     _print_progress(found, with_runs=is_for_a_person)
     if found.outcome == "done":
         click.echo(visible_text(f"\nresult: {_json_text(found.result)}"))
+    if found.result_problem is not None:
+        click.echo(visible_text(f"\nproblem: {found.result_problem}"))
     for line in _why_it_waits(found, is_for_a_person=is_for_a_person):
         click.echo(visible_text(f"\n{line}"))
     if found.error:
@@ -333,8 +334,8 @@ def print_end(
         raise SystemExit(UNFINISHED_CODE)
 
     found = decode_answer(answer, JobAnswer)
-    if found.outcome == "done" and (problem := problem_of_result(bytes(answer))) is not None:
-        click.echo(visible_text(f"job {found.id} is done, but {problem}"), err=True)
+    if found.result_problem is not None:
+        click.echo(visible_text(f"job {found.id} is done, but {found.result_problem}"), err=True)
         raise SystemExit(FAILED_CODE)
     if found.outcome == "done" and output is not OutputFormat.JSON:
         _print_result(found.result)

@@ -196,6 +196,8 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     `history` has those of all its attempts. `topic` is given if the job was found in any queue of its group.
     `masked` says that `record` has `**********` in place of secret arguments.
 
+    `result_problem` says that `result` is not what the task has returned, and what JSON has changed about that value.
+
     `bookmark` is what the job has saved for its next run. `snoozes` and `interruptions` count the runs that used no
     attempt. Once the job has ended, they are in `ended`.
 
@@ -228,6 +230,7 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     interruptions: int = 0
     tree: str | None = None
     enqueued_by: str | None = None
+    result_problem: str | None = None
 
     @property
     def has_ended(self) -> bool:

@@ -372,11 +372,25 @@ def test_a_job_whose_result_would_change_is_done_but_its_result_raises(own, capl
     own.work(timeout=0)
     for job in jobs:
         status = job.status()
-        assert (status.state, status.result, "from Decimal to str" in status.problem) == ("done", None, True)
-        with pytest.raises(TypeError, match="is done, but the return value of task total changes from Decimal"):
-            job.result()
+        assert (status.state, status.result) == ("done", logmq.UnreadableResult(status.problem))
+        assert "from Decimal to str" in status.problem
+        for handle in (job, own.job(job.uuid), total.job(job.uuid)):
+            with pytest.raises(TypeError, match="is done, but the return value of task total changes from Decimal"):
+                handle.result()
     assert caplog.text.count("result() raises") == 1
     assert own.queue("tasks", "tasks.queue.default").job(jobs[0].id).result == "19.90"  # as other readers get it
+
+
+@pytest.mark.slow
+def test_a_child_process_passes_the_problem_of_a_result_on(own):
+    @own.task
+    def total():
+        return Decimal("19.90")
+
+    job = total.enqueue()
+    own.work(timeout=0, processes=1, raise_errors=True)
+    with pytest.raises(TypeError, match="from Decimal to str"):
+        job.result()
 
 
 def test_a_result_that_no_longer_fits_leaves_the_status_readable(own, logmq_own_broker):
@@ -391,7 +405,7 @@ def test_a_result_that_no_longer_fits_leaves_the_status_readable(own, logmq_own_
     logmq_own_broker.work(timeout=0)
     job = own.task(name="report")(new).job(id)
     status = job.status()
-    assert (status.state, status.result) == ("done", None)
+    assert (status.state, status.result) == ("done", logmq.UnreadableResult(status.problem))
     assert "does not fit Report: total: Field required" in status.problem
     with pytest.raises(TypeError, match="total: Field required"):
         job.result()

@@ -13,11 +13,13 @@ from logmq.limits import (
     JOB_LOCK_MAX_MS,
     JOB_LOCK_MIN_MS,
     JOB_PROGRESS_SIZE_MAX,
+    JOB_RESULT_PROBLEM_LENGTH_MAX,
     JOB_RESULT_SIZE_MAX,
     JOBS_ACKNOWLEDGED_MAX,
     JSON_DEPTH_MAX,
 )
 from logmq.values.json_depth import is_deeper_than
+from logmq.wire.changed_results import stored_result
 from logmq.wire.jobs import Ack, Outcome, check_range
 
 _JSON_LIMITS = dict.fromkeys(Outcome, ("progress", JOB_PROGRESS_SIZE_MAX)) | {
@@ -30,7 +32,7 @@ _JSON_LIMITS = dict.fromkeys(Outcome, ("progress", JOB_PROGRESS_SIZE_MAX)) | {
 def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
     """The valid acknowledgements with long reasons shortened, and the errors of the others by their indexes.
 
-    Raises: InvalidJobRequest, if they name too many jobs.
+    Their results have the form in which they are stored. Raises: InvalidJobRequest, if they name too many jobs.
     """
     count = 0
     for ack in acks:
@@ -42,15 +44,16 @@ def check_acks(acks: Sequence[Ack]) -> tuple[list[Ack], dict[int, LogMQError]]:
     invalid: dict[int, LogMQError] = {}
     for index, ack in enumerate(acks):
         has_reasons = has_reasons or bool(ack.reason)
+        stored = _with_stored_result(ack) if ack.result_problem else ack
         try:
-            if ack.json is not None:
-                _check_json(ack, ack.json)
+            if stored.json is not None:
+                _check_json(ack, stored.json)
             if ack.duration_ms is not None:
                 _check_duration(ack, ack.duration_ms)
         except (InvalidJobRequest, MessageTooLarge) as error:
             invalid[index] = error.with_traceback(None)  # the traceback would keep this frame in a reference cycle
         else:
-            valid.append(ack)
+            valid.append(stored)
     if has_reasons:
         valid = _with_short_reasons(valid)
     return valid, invalid
@@ -60,6 +63,14 @@ def with_invalid(errors: list[LogMQError | None], invalid: dict[int, LogMQError]
     """The errors of all acknowledgements in order, given those of the valid and of the invalid ones."""
     of_valid = iter(errors)
     return [invalid.get(index) or next(of_valid) for index in range(len(errors) + len(invalid))]
+
+
+def _with_stored_result(ack: Ack) -> Ack:
+    """Move the problem of a result into that result, whose limit on size then covers both."""
+    if ack.outcome is not Outcome.DONE or ack.json is None:
+        return ack
+    problem = ack.result_problem[:JOB_RESULT_PROBLEM_LENGTH_MAX]
+    return replace(ack, json=stored_result(ack.json, problem), result_problem="")
 
 
 def _check_duration(ack: Ack, duration_ms: int) -> None:

@@ -195,7 +195,7 @@ class WorkerOperations:
             errors = await self.acknowledge(group, worker, checked) if checked else []
             return with_invalid(errors, invalid)
 
-        # From here on, `checked` has the same acknowledgements as `acks`, only with long reasons shortened.
+        # From here on, `checked` has the same acknowledgements as `acks`, only in the form in which they are stored.
         try:
             is_known_here = self.coordinators.is_open and self._registry.of_group(group)
             if not is_known_here:  # otherwise `check_exists` has nothing to do

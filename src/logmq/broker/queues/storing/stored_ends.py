@@ -31,6 +31,7 @@ from logmq.errors import InvalidJobHeader
 from logmq.records.job_headers import UNIQUE, read_job_headers
 from logmq.records.records import BatchRecord
 from logmq.wire.celery_messages import is_retry, run_is_reported
+from logmq.wire.changed_results import split_result
 from logmq.wire.job_records import JobRecord, RecordOutcome, identity_in
 from logmq.wire.jobs import JobId
 from logmq.wire.trees import member_in
@@ -262,6 +263,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
         stored = stored_end_of(BatchRecord(0, unmoved.time_ms, unmoved.key, unmoved.value))
         return [] if stored is None else [stored]
 
+    _, result_problem = split_result(unmoved.value)
     ends = []
     for offset in end.offsets:
         id = JobId(end.partition, offset)
@@ -294,6 +296,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             interruptions=end.interruptions,
             tree=message.tree,
             enqueued_by=message.enqueued_by,
+            result_problem=result_problem,
         )
 
         # Only the wait for a job's very first start counts, so a job that had been snoozed or revived has none.

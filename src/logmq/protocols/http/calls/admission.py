@@ -45,7 +45,8 @@ def admitted(route: ApiRoute, endpoint: Endpoint) -> Endpoint:
 
     async def admitting(request: Request) -> Response:
         if named := _PROTOCOL.match(request.scope["query_string"]):
-            _check_protocol(request, int(named[1]))
+            request.scope[HTTP_PARAMETER] = number = int(named[1])
+            _check_protocol(request, number)
             request.scope["query_string"] = named.string[named.end() :]
         elif is_numbered and _is_client_before_0_15(request.scope["headers"]):
             raise ProtocolMismatch(CLIENT_TOO_OLD)

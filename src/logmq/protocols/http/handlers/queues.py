@@ -25,6 +25,7 @@ from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.protocols.jobs import opened, opening
 from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.changed_results import split_result
 from logmq.wire.http.queues import (
     CountersAnswer,
     FindJobQuery,
@@ -59,6 +60,8 @@ from logmq.wire.job_state import (
 )
 from logmq.wire.jobs import JobId, JobReport, ParentReport, QueueReport
 from logmq.wire.masking import SecretParameters, masked
+from logmq.wire.protocol import HTTP_PARAMETER, PREVIOUS_PROTOCOL
+from logmq.wire.protocol_4 import with_marked_result
 from logmq.wire.searched_messages import without_notes
 
 _AUDITED_IDS_MAX = 10
@@ -273,6 +276,8 @@ async def _described(request: Request, query: JobQuery, topic: str, id: JobId) -
     access.require(Operation.READ, ResourceType.TOPIC, topic)
     await _charge_results(request, [job])
     (answer,) = await _job_answers(context, topic, [job], view_of(query, query.values), with_secrets=query.secrets)
+    if request.scope.get(HTTP_PARAMETER) == PREVIOUS_PROTOCOL:
+        answer = with_marked_result(answer)
     return replace(answer, history=job.history) if query.history else answer
 
 
@@ -327,6 +332,7 @@ async def _job_answers(
 def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
     task, uuid = job.identity()
     tree, enqueued_by = job.place_in_tree()
+    result, result_problem = split_result(job.result)
     return JobAnswer(
         str(job.id),
         job.word,
@@ -338,7 +344,7 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
         job.lock_expires_ms,
         record,
         outcome=job.outcome,
-        result=None if job.result is None else msgspec.Raw(job.result),
+        result=None if result is None else msgspec.Raw(result),
         progress=None if job.progress is None else msgspec.Raw(job.progress),
         snooze_reason=job.snooze_reason or None,
         uuid=uuid,
@@ -351,6 +357,7 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
         interruptions=job.interruptions,
         tree=tree,
         enqueued_by=enqueued_by,
+        result_problem=result_problem,
     )
 
 

@@ -246,7 +246,7 @@ class Child(JobHandle):
             if ended is not None:
                 self._report_failure(ended)
                 self._send(framed(retiring or Ready()))
-            elif retiring is not None or (attempt.ack is not None and attempt.ack.outboxes):
+            elif retiring is not None or attempt.result_problem or (attempt.ack is not None and attempt.ack.outboxes):
                 self._send(framed(Ended(attempt.ack)) + framed(retiring or Ready()))
             else:
                 self._send(framed((attempt.result,)))

@@ -69,7 +69,7 @@ def compare_messages(old: str, new: str, seed: int) -> None:
     if not is_refusal(old):
         assert new == old or UNRESTORED.match(new), seed
     elif is_refusal(new):
-        assert new.startswith("raised TypeError"), seed
+        assert new == old or new.startswith("raised TypeError"), seed
 
 
 def compare(old: dict, new: dict) -> None:

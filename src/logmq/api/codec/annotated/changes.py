@@ -94,7 +94,7 @@ def _with_usual_change(sent: Any, arrived: Any) -> Any:
         return sent.replace(tzinfo=timezone(offset))
 
     base = type(arrived)
-    is_subclass = base in _PLAIN_COPIES and type(sent) is not base and isinstance(sent, base)
+    is_subclass = base in _PLAIN_COPIES and type(sent) not in (base, UsedUp) and isinstance(sent, base)
     if is_subclass and fields_of(sent) is None and is_equal(sent, plain := _PLAIN_COPIES[base](sent)):
         return plain
     return sent

@@ -294,8 +294,9 @@ class TaskSignature:
 
     def _encode(self, parameter: str, value: object) -> Raw:
         """The JSON of one argument. Raises: TypeError, also if the argument would change."""
+        kind = self._type(parameter)
         try:
-            stored, change = self._types[parameter].encode(value)
+            stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
             self._refuse(parameter, value, error)
         if change is not None and self._refuses_changes:

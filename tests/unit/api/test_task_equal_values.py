@@ -160,3 +160,10 @@ def test_a_subclass_that_arrives_equal_needs_no_annotation(kind, part, expected)
 def test_a_subclass_is_refused_if_the_task_would_get_other_values(value, problem):
     with pytest.raises(TypeError, match=problem):
         received(signature(), value)
+
+
+def test_an_ordered_dict_is_refused_if_it_would_arrive_in_another_order():
+    steps = OrderedDict(first=1, second=2)
+    steps.move_to_end("first")
+    with pytest.raises(TypeError, match="from OrderedDict to dict"):
+        received(signature(), steps)

@@ -1,7 +1,7 @@
 """Finds what a task would get differently than in a direct call, although its JSON is valid."""
 
 import marshal
-from collections import defaultdict, deque
+from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from datetime import datetime, time, timezone
 from decimal import Decimal
@@ -94,6 +94,8 @@ def _with_usual_change(sent: Any, arrived: Any) -> Any:
         return sent.replace(tzinfo=timezone(offset))
 
     base = type(arrived)
+    if base is dict and isinstance(sent, OrderedDict) and list(sent) != list(arrived):
+        return sent  # msgspec overlooks `move_to_end`
     is_subclass = base in _PLAIN_COPIES and type(sent) not in (base, UsedUp) and isinstance(sent, base)
     if is_subclass and fields_of(sent) is None and is_equal(sent, plain := _PLAIN_COPIES[base](sent)):
         return plain

@@ -26,8 +26,7 @@ _MAPPINGS = (dict, Mapping)  # the first test is much faster
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 _WHOLE_AS_TEXT = frozenset({UUID, Decimal, bytes, date, datetime, time, timedelta})
 """The text of these classes has all of their information, while that of their subclasses may lack some."""
-_BINARY = (bytes, bytearray, memoryview)
-_MISLEADING_AS_TEXT = (Decimal, *_BINARY)
+_MISLEADING_AS_TEXT = (Decimal, bytes, bytearray, memoryview)
 """The text of these classes works in place of their values, with wrong results: `"19" * 3` is `"191919"`."""
 _ALWAYS_WHOLE = (_WHOLE_AS_TEXT | {str, int, bool, NoneType}).difference(_MISLEADING_AS_TEXT)
 
@@ -64,11 +63,12 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_e
 
     step = "[{!r}]"
     if isinstance(sent, _MAPPINGS):
-        pairs = _paired_entries(sent, decoded, as_json)
+        pairs = _paired_entries(sent, decoded, as_json, is_event)
     elif isinstance(sent, _COLLECTIONS) or (type(sent).__name__ == "ndarray" and sent.ndim):
         pairs = _paired_items(sent, decoded)
     elif (fields := fields_of(sent)) is not None:
-        pairs = _paired_fields(sent, fields, _by_names(sent, decoded) if is_event else decoded)
+        has_all_names = type(decoded) is type(sent) or (type(decoded) is dict and fields.keys() == decoded.keys())
+        pairs = _paired_fields(sent, fields, _by_names(sent, decoded) if is_event and not has_all_names else decoded)
         step = ".{}"
     else:
         return None if _is_scalar_kept(sent, decoded) else Loss("", sent, decoded)
@@ -76,8 +76,6 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_e
     if pairs is None:
         return Loss("", sent, decoded)
     for key, before, after in pairs:
-        if is_event and isinstance(key, _BINARY) and isinstance(decoded, dict) and key not in decoded:
-            return Loss("", sent, decoded)
         if type(before) is type(after) and type(before) in SCALARS and before == after:  # saves most parts two calls
             continue
         if (loss := find_loss(before, after, as_json, is_event=is_event)) is not None:
@@ -142,7 +140,9 @@ def values_in(value: object) -> Iterator[object]:
 # -- matching the parts; each function returns None if some are missing ------------------------------------------------
 
 
-def _paired_entries(sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[object], Any]) -> _Pairs | None:
+def _paired_entries(
+    sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[object], Any], is_event: bool
+) -> _Pairs | None:
     if decoded is _UNSEEN:
         return [(key, part, _UNSEEN) for key, part in sent.items()]
     if (fields := fields_of(decoded)) is not None:  # a dict was given for an object, whose JSON may have other names
@@ -152,6 +152,8 @@ def _paired_entries(sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[ob
         return None
     if sent.keys() <= decoded.keys():
         return [(key, part, decoded[key]) for key, part in sent.items()]
+    if is_event and bytes in map(type, sent):  # such keys have become Base64
+        return None
     if fields is None and len(sent) == len(decoded):  # the keys have changed their form, but not their order
         return list(zip(sent, sent.values(), decoded.values(), strict=True))
     return None

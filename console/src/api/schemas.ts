@@ -507,6 +507,7 @@ export interface components {
             interruptions?: number;
             tree?: string | null;
             enqueued_by?: string | null;
+            result_problem?: string | null;
         };
         JobRecord: {
             id: string;
@@ -526,6 +527,7 @@ export interface components {
             interruptions?: number;
             tree?: string | null;
             enqueued_by?: string | null;
+            result_problem?: string | null;
         };
         KeyList: {
             keys: components["schemas"]["KeyLine"][];

@@ -3,7 +3,7 @@
 from types import NoneType
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_protocol_members, is_protocol
 
-from logmq.api.task_queue.conversion.annotations import class_of, members_in
+from logmq.api.codec.annotated.annotations import class_of, members_in
 
 
 def allows_none(annotation: Any) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import weakref
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from datetime import datetime, tzinfo
@@ -17,6 +16,7 @@ from logmq.api.arguments.positions import Position
 from logmq.api.arguments.values import Duration, Outgoing, bytes_of, fixed_headers, wait_seconds, with_job_headers
 from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
+from logmq.api.reading.loops import current_loops
 from logmq.api.record import Receipt, Record
 from logmq.api.sending import buffer
 from logmq.api.session.handles import (
@@ -662,15 +662,10 @@ class AsyncSubscription[T](FeedReader[T]):
     async def _take(self, filling: Filling = NO_FILLING) -> bool:
         """Wait for more records; returns False at the end."""
         await asyncio.sleep(0)  # heartbeats and commits need the loop, and a handler may never wait for anything
-        self._feed.reader_id = _task_id()
+        self._note_reader()
         cursor = await self._feed.take(filling)
         self._cursor = cursor or self._cursor
         return cursor is not None
-
-
-def _task_id() -> object:
-    """Identifies the current task. A later task could have the same `id`."""
-    return weakref.ref(asyncio.current_task())
 
 
 class _Loop[T](AsyncIterator[T]):
@@ -715,7 +710,7 @@ class AsyncTransaction(TransactionBlock):
         self._session = session
 
     async def __aenter__(self) -> Self:
-        self._begin(self._session(), _task_id())
+        self._begin(self._session())
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
@@ -723,4 +718,4 @@ class AsyncTransaction(TransactionBlock):
         if error is None:
             await self._session().transactions.commit(draft)
         else:
-            await draft.discard()
+            await draft.discard(current_loops())

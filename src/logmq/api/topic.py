@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime, tzinfo
@@ -17,6 +16,7 @@ from logmq.api.arguments.values import Duration, Outgoing, bytes_of, fixed_heade
 from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
+from logmq.api.reading.loops import current_loops
 from logmq.api.record import Receipt, Record
 from logmq.api.sending import buffer
 from logmq.api.session.handles import (
@@ -673,7 +673,7 @@ class Subscription[T](FeedReader[T]):
 
     def _take(self, filling: Filling = NO_FILLING) -> bool:
         """Wait for more records; returns False at the end."""
-        self._feed.reader_id = threading.get_ident()
+        self._note_reader()
         cursor = self._runner.call(self._feed.take(filling))
         self._cursor = cursor or self._cursor
         return cursor is not None
@@ -711,7 +711,7 @@ class Transaction(TransactionBlock):
         self._runner = runner
 
     def __enter__(self) -> Self:
-        self._begin(self._runner().session, threading.get_ident())
+        self._begin(self._runner().session)
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
@@ -721,4 +721,4 @@ class Transaction(TransactionBlock):
             runner.call(runner.session.transactions.commit(draft))
         else:
             with suppress(ClientClosed):
-                self._runner().call(draft.discard())
+                self._runner().call(draft.discard(current_loops()))

@@ -158,3 +158,62 @@ async def test_a_transaction_that_fails_in_another_task_skips_nothing(simulation
     else:
         await confirm_all()
     assert [message.value async for message in confirmations.read()] == [0, 1, 2, 3]
+
+
+async def fail_a_transaction(mq) -> None:
+    with suppress(LookupError):
+        async with mq.transaction():
+            raise LookupError
+
+
+@on_one_broker
+async def test_a_transaction_outside_any_loop_repeats_nothing(simulation: Simulation) -> None:
+    mq = simulation.client()
+    mails = mq.topic("mails", int)
+    await mails.send_many(range(3))
+    is_sending = asyncio.Event()
+
+    async def fail_meanwhile():
+        await is_sending.wait()
+        await fail_a_transaction(mq)
+
+    unrelated = asyncio.create_task(fail_meanwhile())
+    sent = []
+    async for message in mails.subscribe("mailer", timeout=0):
+        sent.append(message.value)
+        is_sending.set()
+        await unrelated
+    assert sent == [0, 1, 2]
+
+
+@on_one_broker
+async def test_a_failed_transaction_concerns_the_innermost_running_loop(simulation: Simulation) -> None:
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    outer, inner = [], []
+    subscription = topic.subscribe("inner", timeout=0, auto_commit=False)
+
+    async for message in topic.subscribe("outer", timeout=0):
+        outer.append(message.value)
+        if outer == [0]:
+            async for other in subscription:
+                inner.append(other.value)
+                if inner == [0]:
+                    await fail_a_transaction(mq)
+        elif outer == [0, 1]:
+            await fail_a_transaction(mq)
+    await subscription.close()
+    assert (outer, inner) == ([0, 1, 1], [0, 0, 1])
+
+
+@pytest.mark.parametrize("has_loop", [False, True])
+@on_one_broker
+async def test_a_message_that_was_taken_before_a_failed_transaction_comes_again(simulation: Simulation, has_loop):
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    async with topic.subscribe("g") as subscription:
+        await anext(aiter(subscription) if has_loop else subscription)
+        await fail_a_transaction(mq)
+        assert (await anext(subscription)).value == 0

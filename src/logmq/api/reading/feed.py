@@ -147,8 +147,6 @@ class RecordFeed:
         self._has_begun = self._has_ended = self._has_looked_up = False
         self._closing: asyncio.Task[None] | None = None
         self.current: PartitionCursor | None = None
-        self.reader_id: object = None
-        """Identifies the thread or the task that has last asked for records."""
         self.is_close_pending = False
         """Whether `close_after_message` waits for the reader."""
         self._opening = opening.start(self._guarded(self._open()))

@@ -18,6 +18,7 @@ from logmq.api.kafka.requests import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMI
 from logmq.api.kafka.retry import Retry, is_transient
 from logmq.api.reading.feed import PartitionCursor
 from logmq.api.reading.group_feed import GroupFeed
+from logmq.api.reading.loops import Loop
 from logmq.api.record import Record
 from logmq.api.sending.sender import Sender
 from logmq.api.waiting import Changes
@@ -49,12 +50,9 @@ class Draft:
         self,
         find: Callable[[Record[Any]], tuple[GroupFeed, PartitionCursor]],
         busy_feeds: Callable[[], list[GroupFeed]],
-        reader_id: object,
     ) -> None:
-        """`reader_id` identifies the block's thread or task, as in `RecordFeed`."""
         self._find = find
         self._busy_feeds = busy_feeds
-        self._reader_id = reader_id
         self.messages: dict[str, list[Outgoing]] = {}
         self.consumed: dict[PartitionCursor, Consumed] = {}
         self.failure: Exception | None = None
@@ -99,18 +97,20 @@ class Draft:
         self._unanswered_count -= count
         self._answers.notify()
 
-    async def discard(self) -> None:
-        """Drop the transaction, whose block has raised an exception."""
+    async def discard(self, loops: Sequence[Loop]) -> None:
+        """Drop the transaction, whose block has raised an exception. `loops` are those of the block's context."""
         self.aborted()
         if self.consumed:
             return
 
-        # The block may have been about to call `consumed`. Without a loop of its own, it may work for any loop.
-        for feed in self._own_feeds() or self._busy_feeds():
-            feed.repeat_current()
-
-    def _own_feeds(self) -> list[GroupFeed]:
-        return [feed for feed in self._busy_feeds() if feed.reader_id == self._reader_id]
+        # The block may have been about to call `consumed`, with the message of the innermost running loop, or with a
+        # message that the body of that loop has taken from another subscription.
+        busy_feeds = self._busy_feeds()
+        for loop in reversed(loops):
+            if loop.feed in busy_feeds:
+                loop.feed.repeat_current()
+                if loop.iterators:
+                    return
 
     def committed(self) -> None:
         """Tell the subscriptions that the transaction was committed, on the event loop."""

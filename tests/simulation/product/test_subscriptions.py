@@ -217,3 +217,31 @@ async def test_a_message_that_was_taken_before_a_failed_transaction_comes_again(
         await anext(aiter(subscription) if has_loop else subscription)
         await fail_a_transaction(mq)
         assert (await anext(subscription)).value == 0
+
+
+@pytest.mark.parametrize("repetition_count", [0, 3])
+@on_one_broker
+async def test_each_repetition_is_logged_until_the_message_is_set_aside(simulation, caplog, repetition_count):
+    """The loop combines the guide's recipes for transactions and for messages that do not decode."""
+    mq = simulation.client()
+    payments, confirmations, rejected = mq.topic("payments", int), mq.topic("confirmations", int), mq.topic("rejected")
+    await mq.topic("payments").send_many([b"0", b"bad", b"2"])
+    failure_count = 0
+
+    async for message in payments.subscribe("g", timeout=0):
+        try:
+            async with mq.transaction() as transaction:
+                transaction.consumed(message)
+                transaction.send(confirmations, message.value)
+        except logmq.DecodeError as error:
+            failure_count += 1
+            if failure_count > repetition_count:
+                async with mq.transaction() as transaction:
+                    transaction.consumed(message)
+                    transaction.send(rejected, error.raw, key=message.key)
+
+    assert [message.value async for message in confirmations.read()] == [0, 2]
+    assert [message.value async for message in rejected.read()] == [b"bad"]
+    lines = [line for line in caplog.messages if "subscription.commit(message)" in line]
+    assert len(lines) == repetition_count
+    assert all("offset 1 of payments/0" in line for line in lines)

@@ -38,6 +38,11 @@ _STANDBY_S = 60.0
 _REPEAT_PAUSE_S = 0.1
 _REPEAT_PAUSE_MAX_S = 5.0
 """The pause before the messages of an aborted transaction come again. It doubles until a transaction commits."""
+_REPEATING = (
+    "a transaction for offset %d of %s/%d has failed, so group %s gets the uncommitted messages again; to skip a bad"
+    " message, call subscription.commit(message) where you catch the error, or pass the message to consumed() of"
+    " another transaction"
+)
 _CURSOR_IDS = count(1)
 
 
@@ -192,6 +197,9 @@ class GroupFeed(RecordFeed):
         """Have a partition read from the group's offset; after a pause, unless the reader has got past the failure."""
         if (aborted := self._aborted.get(cursor)) is None:
             return
+        if self._has_messages_to_repeat(cursor):
+            first = min(offset for offset in aborted.offsets if offset >= cursor.committed)
+            _log.warning(_REPEATING, first, self.plan.topic, cursor.partition, self.group)
         if cursor.committed <= min(aborted.offsets):
             pauses = self._pauses.setdefault(cursor.partition, Backoff(_REPEAT_PAUSE_S, _REPEAT_PAUSE_MAX_S))
             self._paused_until_s[cursor.partition] = asyncio.get_running_loop().time() + pauses.next_pause_s()

@@ -52,7 +52,7 @@ ALLOWED = {
         {"_ConnectionRecord__pool", "_creator"},
         "nothing else tells the pool of a connection",
     ),
-    "api/worker/databases/libraries.py": (
+    "api/worker/databases/transactions.py": (
         {"_on_connect_isolation_level"},
         "nothing else tells, for every driver, that an engine was created with AUTOCOMMIT",
     ),

@@ -157,8 +157,11 @@ class _Handle(JobHandle):
     def is_stopping(self, attempt: Attempt) -> bool:
         return self._fake.is_stopping
 
-    def is_in_transaction(self) -> bool:
-        return databases.is_in_transaction()
+    def has_uncommitted_work(self) -> bool:
+        return databases.has_uncommitted_work()
+
+    async def has_uncommitted_work_async(self) -> bool:
+        return await databases.has_uncommitted_work_async()
 
     def restart_time_limit(self, attempt: Attempt) -> None:
         pass

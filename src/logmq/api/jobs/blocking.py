@@ -110,8 +110,9 @@ class Job(HeldJob[T_co], eq=False):
         """Store how far the job has come, so that its next run can go on from there with `bookmark`.
 
         The value is anything that JSON can hold in 4 KiB, and is durable when this returns. It is not atomic with your
-        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic` or a
-        transaction of SQLAlchemy. If that has written none of the job's work, pass `unrelated_transaction=True`.
+        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic`, if a
+        session of SQLAlchemy has unflushed changes, or if a transaction of SQLAlchemy or psycopg may have written. If
+        that transaction has none of the job's work, pass `unrelated_transaction=True`.
 
         If `work` runs the job and is stopping, this then raises a `BaseException` that gives the job back without using
         an attempt. A resumable job that was cancelled ends in the same way. `may_stop=False` prevents both.
@@ -119,7 +120,7 @@ class Job(HeldJob[T_co], eq=False):
         Raises `LockLost` if the job may be running elsewhere or the broker was restored during this run, `TypeError`,
         `MessageTooLarge` and `TimedOut`.
         """
-        with self._saving(value, may_stop, unrelated_transaction) as ack:
+        with self._saving(value, may_stop, self._has_uncommitted_work(unrelated_transaction)) as ack:
             self._handle.save(self._attempt, ack)
 
     def __enter__(self) -> Self:

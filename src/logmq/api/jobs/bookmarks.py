@@ -39,8 +39,11 @@ class CancelledAtBookmark(StoppedAtBookmark):
 class SaveHost(Protocol):
     """What a save needs of the process in which `work` runs its job. Thread-safe."""
 
-    def is_in_transaction(self) -> bool:
-        """Whether the caller is known to have an open transaction in its own database."""
+    def has_uncommitted_work(self) -> bool:
+        """Whether the calling job may have uncommitted work in its own database. This may wait for a query."""
+
+    async def has_uncommitted_work_async(self) -> bool:
+        """Whether the calling job may have uncommitted work, found without blocking the event loop."""
 
     def restart_time_limit(self, attempt: Attempt) -> None:
         """Let a job's time limit count from now."""

@@ -57,8 +57,8 @@ _save_numbers = itertools.count(1)
 
 _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
 _IN_TRANSACTION = (
-    "inside a database transaction: if that rolls back, as it does when the worker stops, the next run skips the work."
-    " Commit, and then save at once. In SQLAlchemy a read begins a transaction too, so write"
+    "inside a database transaction that may have written: if that rolls back, as it does when the worker stops, the"
+    " next run skips the work. Commit, and then save at once, as in"
     " `position = row.id; session.commit(); job.save_bookmark(position)`."
     " If the transaction only reads, or has none of the job's work, pass unrelated_transaction=True"
 )
@@ -378,19 +378,27 @@ class HeldJob(Record[T_co], eq=False, gc=True):
                 " deploy code that can read it, or retry the job with a fresh start (--fresh)"
             ) from None
 
+    def _has_uncommitted_work(self, unrelated_transaction: bool) -> bool:
+        """Whether a rollback could undo work that a bookmark would skip. This may wait for the job's database."""
+        host = self._guarding_host(unrelated_transaction)
+        return host is not None and host.has_uncommitted_work()
+
+    def _guarding_host(self, unrelated_transaction: bool) -> SaveHost | None:
+        """The host that a save has to ask for uncommitted work, if any. Raises: TypeError."""
+        return None if checked(unrelated_transaction, bool, "unrelated_transaction") else self._handle.host
+
     @contextmanager
-    def _saving(self, value: object, may_stop: bool, unrelated_transaction: bool) -> Iterator[Ack]:
+    def _saving(self, value: object, may_stop: bool, has_uncommitted_work: bool) -> Iterator[Ack]:
         """Check and encode a bookmark, and yield its acknowledgement, which the block has to send to the broker.
 
         Afterwards this notes the result, and with `may_stop` ends the run if the job was cancelled or its worker is
         stopping.
         """
         checked(may_stop, bool, "may_stop")
-        checked(unrelated_transaction, bool, "unrelated_transaction")
         attempt: Attempt = self._attempt
         host: SaveHost | None = self._handle.host
         ack = self._checked_save(value)
-        if host is not None and not unrelated_transaction and host.is_in_transaction():
+        if has_uncommitted_work:
             raise RuntimeError(f"cannot save the bookmark of {attempt} {_IN_TRANSACTION}")
 
         is_cancelled = False

@@ -71,7 +71,7 @@ class CurrentJob(AsyncJob[bytes], eq=False):
         return self._save_now(value, may_stop, unrelated_transaction)
 
     def _save_now(self, value: object, may_stop: bool, unrelated_transaction: bool) -> Confirmation:
-        with self._saving(value, may_stop, unrelated_transaction) as ack:
+        with self._saving(value, may_stop, self._has_uncommitted_work(unrelated_transaction)) as ack:
             self._handle.save(self._attempt, ack)
         return Confirmation(self, is_wanted=False)
 

@@ -174,9 +174,13 @@ class Driver[S: Slots]:
         finally:
             self._call_soon(partial(self.on_timed, attempt, is_timed=True))
 
-    def is_in_transaction(self) -> bool:
-        """Whether the calling job is known to have an open transaction in its own database."""
-        return databases.is_in_transaction()
+    def has_uncommitted_work(self) -> bool:
+        """Whether the calling job may have uncommitted work in its own database. This may wait for a query."""
+        return databases.has_uncommitted_work()
+
+    async def has_uncommitted_work_async(self) -> bool:
+        """Whether the calling job may have uncommitted work, found without blocking the event loop."""
+        return await databases.has_uncommitted_work_async()
 
     def restart_time_limit(self, attempt: Attempt) -> None:
         """Let a job's time limit count from now.

@@ -14,7 +14,7 @@ from django.template import Context, Engine
 from django.test import SimpleTestCase, TestCase, TransactionTestCase
 from django.utils.translation import gettext_lazy
 from library.models import Book
-from library.tasks import add_book, async_title_of, cache_identity, echo, leave_open, title_of
+from library.tasks import add_and_save, add_book, async_title_of, cache_identity, echo, leave_open, title_of
 
 import logmq.testing
 from logmq.api.outbox.messages import ENQUEUED, decode_message
@@ -92,6 +92,11 @@ class TransactionTests(WithBroker, TestCase):
         self.assertEqual(callbacks, [])
         self.assertEqual(titles(), ["Emma", "Emma, committed"])
         self.assertEqual(len(mq.search_jobs(task=title_of.name, state="done")), 1)
+
+    def test_the_transaction_of_the_test_prevents_no_bookmark(self):
+        add_and_save.enqueue("Emma")
+        mq.work(timeout=0, raise_errors=True)
+        self.assertEqual(titles(), ["Emma"])
 
     def test_a_failed_job_keeps_what_it_has_committed(self):
         add_book.enqueue("Emma", then="fail")

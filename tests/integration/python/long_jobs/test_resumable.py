@@ -149,9 +149,10 @@ def is_refused(job):
         ("INSERT INTO pages VALUES (1)", False, True, False),
         ("INSERT INTO pages VALUES (1)", True, False, False),
         ("-- one page\nINSERT INTO pages VALUES (1)", False, False, True),
-        ("WITH one AS (SELECT 1) INSERT INTO pages SELECT * FROM one", False, False, True),
-        ("SELECT 1", False, False, True),  # a function that it calls could write
+        ("WITH one AS (SELECT 1) INSERT INTO pages SELECT * FROM one", False, False, False),  # sqlite3 commits it
+        ("SELECT 1", False, False, False),
         ("SELECT 1", True, False, False),
+        ("SAVEPOINT step", False, False, True),
     ],
 )
 def test_a_save_before_the_commit_raises(client, tmp_path, statement, commits, is_unrelated, expected):

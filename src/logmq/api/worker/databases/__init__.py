@@ -1,12 +1,13 @@
 """Looks after the program's database connections, around jobs and forks.
 
-django/       Django's connections, around jobs and forks
-engines.py    SQLAlchemy's connections, after a fork
-drivers.py    the connections of plain drivers, after a fork
-queries.py    the queries that jobs are waiting for, and when one is cancelled
-libraries.py  where each library waits for a query
-servers.py    how each database is told to cancel one
-child.py      what a worker process adds to that
+django/          Django's connections, around jobs and forks
+engines.py       SQLAlchemy's connections, after a fork
+drivers.py       the connections of plain drivers, after a fork
+queries.py       the queries that jobs are waiting for, and when one is cancelled
+libraries.py     where each library waits for a query
+servers.py       how each database is told to cancel one
+child.py         what a worker process adds to that
+transactions.py  whether a job has uncommitted work when it saves a bookmark
 
 No library is imported here unless the program has imported it.
 """
@@ -19,6 +20,7 @@ from logmq.api.worker.databases.child import ChildQueries
 from logmq.api.worker.databases.django import JobThreads, before_fork, end_thread
 from logmq.api.worker.databases.drivers import cut_off_inherited, explain_failure
 from logmq.api.worker.databases.queries import after_own_query, cancel_queries, watch_running_loop
+from logmq.api.worker.databases.transactions import has_uncommitted_work, has_uncommitted_work_async
 
 __all__ = [
     "ChildQueries",
@@ -32,7 +34,8 @@ __all__ = [
     "cut_off_inherited",
     "end_thread",
     "explain_failure",
-    "is_in_transaction",
+    "has_uncommitted_work",
+    "has_uncommitted_work_async",
     "watch_running_loop",
 ]
 
@@ -73,12 +76,6 @@ class _JobBlock:
     async def __aexit__(self, *error: object) -> None:
         self._end()
         await self._of_django.__aexit__(*error)
-
-
-def is_in_transaction() -> bool:
-    """Whether the calling job is within Django's `atomic`, or within a transaction of SQLAlchemy."""
-    caller = queries.current_caller()
-    return django.is_in_atomic() or (caller is not None and libraries.has_uncommitted_work(caller))
 
 
 def after_fork() -> None:

@@ -12,10 +12,15 @@ from contextlib import nullcontext
 from functools import partial, wraps
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple
-from weakref import ref
 
-from logmq.api.worker.databases.queries import Caller, Query, current_caller, is_in_async_job
+from logmq.api.worker.databases.queries import Query, current_caller, is_in_async_job
 from logmq.api.worker.databases.servers import AsyncMySQL, Cancellable, MySQL, Psycopg, Psycopg2
+from logmq.api.worker.databases.transactions import (
+    note_connection,
+    note_django_connection,
+    note_psycopg_state,
+    note_session,
+)
 
 PACKAGES = ("django", "psycopg", "psycopg2", "sqlalchemy")
 """While none of these is in `imported`, jobs need no attention."""
@@ -33,6 +38,8 @@ def _of_django(cursor: Any, sql: object, *_: object, **__: object) -> Cancellabl
     _watch_driver()
     database = cursor.db
     connection = database.connection
+    if database.Database.__name__ == "psycopg":
+        note_django_connection(connection)
     if database.allow_thread_sharing:  # it may be running another thread's query
         return None
     if database.vendor == "mysql":
@@ -66,45 +73,14 @@ def _connect_beside(pool: Any) -> Any:
     return connection
 
 
-def _note_connection(connection: Any) -> None:
-    """Every transaction counts. A query can call a function that writes, and the driver's cursor is not watched."""
-    if (caller := current_caller()) is None:
-        return
-    level_of_engine = getattr(connection.dialect, "_on_connect_isolation_level", None)
-    level = connection.get_execution_options().get("isolation_level", level_of_engine)
-    if level != "AUTOCOMMIT" and getattr(connection.connection.dbapi_connection, "autocommit", None) is not True:
-        caller.connections.add(ref(connection, caller.connections.discard))
-
-
 def _note_connection_of(_dialect: Any, _cursor: Any, _statement: str, *rest: Any, context: Any = None) -> None:
     """The transaction of a statement may have begun before the job."""
-    _note_connection((context or rest[-1]).root_connection)
-
-
-def _note_session(session: Any, *_: object, **__: object) -> None:
-    """A session keeps changes to itself until it flushes them, so no statement reveals them."""
-    if (caller := current_caller()) is not None:
-        caller.sessions.add(ref(session, caller.sessions.discard))
+    note_connection((context or rest[-1]).root_connection)
 
 
 def _note_session_of(_transaction: Any, session: Any, *_: object, **__: object) -> None:
     """A session also begins a transaction when an attribute of one of its objects is set."""
-    _note_session(session)
-
-
-def has_uncommitted_work(caller: Caller) -> bool:
-    """Whether a job has an open transaction in SQLAlchemy, or changes that a session has not flushed."""
-    if any(connection.in_transaction() for one in caller.connections.copy() if (connection := one()) is not None):
-        return True
-    return any(_has_unflushed_changes(session) for one in caller.sessions.copy() if (session := one()) is not None)
-
-
-def _has_unflushed_changes(session: Any) -> bool:
-    """This runs no query. An object whose attribute was set to its old value is in `dirty` too."""
-    try:
-        return bool(session.new or session.deleted) or any(map(session.is_modified, session.dirty))
-    except RuntimeError:  # another thread of the job is changing the session
-        return True
+    note_session(session)
 
 
 def _watch_driver(*_: object, **__: object) -> None:
@@ -116,19 +92,21 @@ class _Methods(NamedTuple):
     class_name: str
     connection_of: dict[str, Callable[..., Cancellable | None]]
     """By the name of each method, a function that gets the arguments of a call."""
+    afterwards: Callable[..., None] | None = None
+    """Gets the caller and the arguments when a call in a job has ended."""
 
 
 _EXECUTE = ("do_execute", "do_execute_no_params", "do_executemany")
 _unwatched = {
-    "psycopg": _Methods("Connection", {"wait": _of_psycopg}),
-    "psycopg.connection_async": _Methods("AsyncConnection", {"wait": _of_psycopg}),
+    "psycopg": _Methods("Connection", {"wait": _of_psycopg}, note_psycopg_state),
+    "psycopg.connection_async": _Methods("AsyncConnection", {"wait": _of_psycopg}, note_psycopg_state),
     "django.db.backends.utils": _Methods(
         "CursorWrapper", {"execute": _of_django, "executemany": _of_django, "callproc": _of_django_procedure}
     ),
     "sqlalchemy.engine": _Methods("Engine", {"raw_connection": _watch_driver}),
-    "sqlalchemy.engine.base": _Methods("Connection", {"begin": _note_connection}),
+    "sqlalchemy.engine.base": _Methods("Connection", {"begin": note_connection}),
     "sqlalchemy.engine.default": _Methods("DefaultDialect", dict.fromkeys(_EXECUTE, _note_connection_of)),
-    "sqlalchemy.orm": _Methods("Session", dict.fromkeys(("add", "add_all", "delete", "execute"), _note_session)),
+    "sqlalchemy.orm": _Methods("Session", dict.fromkeys(("add", "add_all", "delete", "execute"), note_session)),
     "sqlalchemy.orm.session": _Methods("SessionTransaction", {"__init__": _note_session_of}),
     "sqlalchemy.dialects.postgresql.psycopg2": _Methods("PGDialect_psycopg2", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),
     "sqlalchemy.dialects.mysql.base": _Methods("MySQLDialect", dict.fromkeys(_EXECUTE, _of_sqlalchemy)),
@@ -146,10 +124,12 @@ def watch_imported() -> None:
         owner = getattr(sys.modules[module], methods.class_name, None)  # another thread may still be importing it
         if owner is not None and _unwatched.pop(module, None) is not None:
             for name, connection_of in methods.connection_of.items():
-                setattr(owner, name, _watched(getattr(owner, name), connection_of))
+                setattr(owner, name, _watched(getattr(owner, name), connection_of, methods.afterwards))
 
 
-def _watched(method: Callable[..., Any], connection_of: Callable[..., Cancellable | None]) -> Callable[..., object]:
+def _watched(
+    method: Callable[..., Any], connection_of: Callable[..., Cancellable | None], afterwards: Callable[..., None] | None
+) -> Callable[..., object]:
     @wraps(method)
     def call(*arguments: object, **keywords: object) -> object:
         caller = current_caller()
@@ -159,15 +139,24 @@ def _watched(method: Callable[..., Any], connection_of: Callable[..., Cancellabl
             connection = None
         if caller is None or connection is None:
             return method(*arguments, **keywords)
-        with Query(caller, connection, is_async=isinstance(connection, AsyncMySQL)):
-            return method(*arguments, **keywords)
+        try:
+            with Query(caller, connection, is_async=isinstance(connection, AsyncMySQL)):
+                return method(*arguments, **keywords)
+        finally:
+            if afterwards is not None:
+                afterwards(caller, *arguments)
 
     @wraps(method)
     async def call_async(*arguments: object, **keywords: object) -> object:
-        caller = current_caller()
-        connection = None if caller is None or is_in_async_job() else connection_of(*arguments, **keywords)
-        with nullcontext() if caller is None or connection is None else Query(caller, connection, is_async=True):
+        if (caller := current_caller()) is None:
             return await method(*arguments, **keywords)
+        connection = None if is_in_async_job() else connection_of(*arguments, **keywords)
+        try:
+            with nullcontext() if connection is None else Query(caller, connection, is_async=True):
+                return await method(*arguments, **keywords)
+        finally:
+            if afterwards is not None:
+                afterwards(caller, *arguments)
 
     return call_async if iscoroutinefunction(method) else call
 

@@ -42,6 +42,18 @@ _THREAD_EXECUTORS = ("ThreadPoolExecutor", "CurrentThreadExecutor")
 """Other executors may pickle their calls. The second is asgiref's."""
 
 
+@dataclass(frozen=True, slots=True)
+class Used:
+    """What a job has used on any of its threads, and may have work in. Each object is removed when it is collected."""
+
+    connections: dict[ref[Any], asyncio.Task[Any] | None] = field(default_factory=dict)
+    """The connections of SQLAlchemy with a transaction, each with the task that has used the connection last."""
+    sessions: set[ref[Any]] = field(default_factory=set)
+    """The sessions of SQLAlchemy."""
+    psycopg_connections: set[ref[Any]] = field(default_factory=set)
+    """The connections of psycopg whose transaction the job has not ended."""
+
+
 @dataclass(slots=True)
 class Caller:
     """On whose behalf a thread runs its queries."""
@@ -49,10 +61,7 @@ class Caller:
     attempt: object
     future: asyncio.Future[Any] | None = None
     """What a coroutine awaits, if it has passed a call to this thread."""
-    connections: set[ref[Any]] = field(default_factory=set)
-    """The connections of SQLAlchemy on which the job has used a transaction, on any of its threads."""
-    sessions: set[ref[Any]] = field(default_factory=set)
-    """The sessions of SQLAlchemy that the job has used, on any of its threads. Each is removed when it is collected."""
+    used: Used = field(default_factory=Used)
 
     def is_waiting(self) -> bool:
         """Whether a coroutine still wants the result, as under `asyncio.shield` or in a background task."""
@@ -178,7 +187,7 @@ def watch_running_loop() -> None:
         uses_threads = executor is None or type(executor).__name__ in _THREAD_EXECUTORS
         if job is None or not (uses_threads and is_in_async_job()):
             return original(executor, func, *arguments)
-        caller = Caller(job.attempt, connections=job.connections, sessions=job.sessions)
+        caller = Caller(job.attempt, used=job.used)
         caller.future = original(executor, _call_for, caller, func, *arguments)
         return caller.future
 

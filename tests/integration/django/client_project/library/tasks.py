@@ -67,3 +67,9 @@ def session_of_process() -> tuple[int, int]:
 @mq.task
 async def async_session_of_process() -> tuple[int, int]:
     return await sync_to_async(_session_id)(), os.getpid()
+
+
+@mq.task
+def add_and_save(title: str) -> None:
+    Book.objects.create(title=title)
+    logmq.current_job().save_bookmark(title)

@@ -44,6 +44,7 @@ Each of the following groups imports only from those below it, even for annotati
     kafka/             connections and requests in Kafka's protocol
 
     record.py          what the other calls return; buffer.py has a part of `SendError`
+    refusals.py        the errors that no retry of a job can cure
     waiting.py         waiting for changes
 
 This package imports nothing of the broker; what both sides agree on is in `logmq.wire`. The package `logmq.client` is

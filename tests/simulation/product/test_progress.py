@@ -139,9 +139,9 @@ async def test_progress_makes_up_for_dead_workers(simulation: Simulation, resuma
     assert status.state == "done" if resumable else "`resumable`" in status.error
 
 
-@pytest.mark.parametrize(("resumable", "attempts"), [(True, 1), (False, 10)])
+@pytest.mark.parametrize("resumable", [False, True])
 @on_one_broker
-async def test_a_bookmark_that_is_too_large_fails_the_job_at_once(simulation: Simulation, resumable, attempts) -> None:
+async def test_a_bookmark_that_is_too_large_fails_the_job_at_once(simulation: Simulation, resumable) -> None:
     mq = simulation.client()
 
     @mq.task(name="draft", resumable=resumable, backoff=0)
@@ -150,7 +150,7 @@ async def test_a_bookmark_that_is_too_large_fails_the_job_at_once(simulation: Si
 
     job = await draft.enqueue()
     await work_for(simulation, mq, 3)
-    assert ((await job.status()).state, (await job.status()).attempts) == ("failed", attempts)
+    assert ((await job.status()).state, (await job.status()).attempts) == ("failed", 1)
 
 
 @on_one_broker

@@ -23,7 +23,8 @@ from msgspec.structs import replace
 from logmq.api.jobs.batch_reports import BatchReports
 from logmq.api.jobs.shared_outboxes import shared_outboxes, shared_outboxes_of
 from logmq.api.record import Record
-from logmq.errors import LogMQError, MessageTooLarge
+from logmq.api.refusals import has_refusal
+from logmq.errors import LogMQError
 from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
 from logmq.records.job_headers import TreeMember
 from logmq.runtime.clock import monotonic
@@ -111,8 +112,6 @@ class Attempt(Struct, eq=False):
     """Whether its task or handler has that option."""
     is_hopeless: bool = False
     """Whether it has met an error that another attempt would meet too."""
-    has_oversized_bookmark: bool = False
-    """Whether a save of this run was too large."""
     last_save: Ack | None = None
     """The latest one of this run that the broker has confirmed."""
     saving_tasks: set[asyncio.Task[Any]] | None = None
@@ -289,10 +288,10 @@ class Attempt(Struct, eq=False):
     def note_raised(self, error: BaseException) -> None:
         """Note an error that the job's code has raised.
 
-        If a resumable job has not caught the error for an oversized bookmark, this becomes its last attempt.
+        If LogMQ has refused a bookmark, an argument or a header, this becomes the job's last attempt.
         """
-        if self.has_oversized_bookmark and self.is_resumable and not self.never_fails:
-            self.is_hopeless |= BaseExceptionGroup("", [error]).subgroup(MessageTooLarge) is not None
+        if has_refusal(error) and not self.never_fails:
+            self.is_hopeless = True
 
     def note_time_limit(self) -> None:
         """Note that the job has exceeded its time limit. This becomes its last attempt if its policy says so."""

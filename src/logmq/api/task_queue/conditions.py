@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, cast
 from logmq.api.arguments.job_uuids import JobOrUuid, uuid_of
 from logmq.api.arguments.limits import checked_places, checked_rate
 from logmq.api.arguments.values import Duration, duration_ms, milliseconds
+from logmq.api.refusals import RefusedTypeError, RefusedValueError
 from logmq.api.task_queue.keys import Key, key_of
 from logmq.api.task_queue.limit import Limit
 from logmq.api.task_queue.signature import TaskSignature
@@ -173,7 +174,7 @@ class ConditionOptions(NamedTuple):
     def _with_headers(self, key: Key, call: TaskCall) -> Key:
         """Add the headers that count to the unique key of a call. Raises: ValueError, if nobody has said which do."""
         if undecided := self.undecided_headers(call):
-            raise ValueError(
+            raise RefusedValueError(
                 f"task {call.task} merges equal calls, but does not say whether the headers {', '.join(undecided)} keep"
                 " calls apart; in the task's option unique_headers, list the headers that separate customers, if any,"
                 " and leave out request ids and tracing"
@@ -279,9 +280,11 @@ def _key_of(rule: KeyRule | None, call: TaskCall, stored: Call | None) -> Key | 
         try:
             key = signature.key_input(call._args, call._kwargs, stored)
         except RecursionError:
-            raise TypeError(f"cannot make a key for task {call.task}: an argument is nested too deeply") from None
+            raise RefusedTypeError(
+                f"cannot make a key for task {call.task}: an argument is nested too deeply"
+            ) from None
     try:
         return key_of(key)
     except (TypeError, RecursionError) as error:
         remedy = "give unique=, exclusive= or key= a function that returns strings, numbers, or a tuple of them"
-        raise TypeError(f"cannot make a key for task {call.task}: {error}; {remedy}") from None
+        raise RefusedTypeError(f"cannot make a key for task {call.task}: {error}; {remedy}") from None

@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw, Struct
 
+from logmq.api.refusals import RefusedTypeError, RefusedValueError
 from logmq.values.arguments import checked
 
 RESERVED_HEADER_PREFIX = "logmq-"
@@ -52,10 +53,15 @@ encode = msgspec.json.Encoder().encode
 
 def checked_headers(headers: Mapping[str, str]) -> Mapping[str, str]:
     """Return the application's own headers if a job can have them. Raises: TypeError, ValueError."""
-    for name, value in checked(headers, Mapping, "headers").items():
-        if checked(name, str, "a header's name").startswith(RESERVED_HEADER_PREFIX):
-            raise ValueError(f"the header {name!r} is reserved, like all that begin with {RESERVED_HEADER_PREFIX!r}")
-        checked(value, str, f"header {name!r}")
+    try:
+        for name, value in checked(headers, Mapping, "headers").items():
+            if checked(name, str, "a header's name").startswith(RESERVED_HEADER_PREFIX):
+                raise RefusedValueError(
+                    f"the header {name!r} is reserved, like all that begin with {RESERVED_HEADER_PREFIX!r}"
+                )
+            checked(value, str, f"header {name!r}")
+    except TypeError as error:
+        raise RefusedTypeError(str(error)) from None
     return headers
 
 

@@ -5,10 +5,11 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
 from typing import Any, NoReturn, Protocol
 
-from msgspec import Raw
+from msgspec import MsgspecError, Raw
 
 from logmq.api.codec.json_values import UNRESOLVED
 from logmq.api.codec.plans import SCALARS
+from logmq.api.refusals import RefusedTypeError
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.conversion.refusals import (
@@ -33,6 +34,8 @@ _log = logger("logmq.jobs")
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _NAMED = (inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+_FAULTS_OF_VALUES = (TypeError, ValueError, OverflowError, RecursionError, MsgspecError)
+"""Any other error of a serializer or a validator, such as a lost connection, may be gone in a job's next attempt."""
 _RETURN = "return"
 _SHAPES_MAX = 32
 """For each task, so many ways of passing its arguments are checked only once."""
@@ -259,7 +262,9 @@ class TaskSignature:
     def _match(self, positional_count: int, *keywords: str) -> list[str]:
         """Check the shape of a call, and return the parameter of each positional argument. Raises: TypeError."""
         for name in self.provided.intersection(keywords):
-            raise TypeError(f"the argument {name} of task {self._name} is provided by middleware, so leave it out")
+            raise RefusedTypeError(
+                f"the argument {name} of task {self._name} is provided by middleware, so leave it out"
+            )
         try:
             bound = self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
             if self._keywords is not None:
@@ -267,7 +272,7 @@ class TaskSignature:
         except TypeError as error:
             known = self._signature.parameters.keys() | self._named.keys()
             advice = advice_on_options([name for name in keywords if name not in known])
-            raise TypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
+            raise RefusedTypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
         return self._positional + [self._other_positional] * (positional_count - len(self._positional))
 
     def _type(self, parameter: str) -> ValueType:
@@ -280,14 +285,15 @@ class TaskSignature:
         try:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
-            self._refuse(parameter, value, error)
+            is_incurable = parameter != _RETURN and isinstance(error, _FAULTS_OF_VALUES)
+            self._refuse(parameter, value, error, RefusedTypeError if is_incurable else TypeError)
         if change is None or not self._refuses_changes:
             return Raw(stored)
 
         what = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
         problem = f"{what}; {change.remedy}. To accept such changes, give the task strict=False"
         if parameter != _RETURN:
-            raise TypeError(problem)
+            raise RefusedTypeError(problem)
         self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
         return Raw(changed_result(problem, stored))
 
@@ -296,12 +302,12 @@ class TaskSignature:
             self._reported.add(parameter)
             _log.warning("task %s: %s", self._name, message)
 
-    def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:
+    def _refuse(self, parameter: str, value: object, error: Exception, kind: type[TypeError] = TypeError) -> NoReturn:
         """Raise the TypeError for a value that cannot be stored as JSON, without revealing any secret in it."""
         problem = f"cannot store {self._describe(parameter, path_of_fault(error, value))}"
         if validation_error_in(error) and (self._type(parameter).declares_secrets or has_secrets(value)):
-            raise TypeError(f"{problem}: {reason_without_secrets(error)}") from None
-        raise TypeError(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
+            raise kind(f"{problem}: {reason_without_secrets(error)}") from None
+        raise kind(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
 
     def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
         """Convert JSON to the type of a parameter, or of the return value. Raises: TypeError."""

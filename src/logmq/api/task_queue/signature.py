@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
 from typing import Any, NamedTuple, NoReturn, Protocol
 
-from msgspec import Raw
+from msgspec import MsgspecError, Raw
 
 from logmq.api.codec.annotated.annotations import resolved
 from logmq.api.codec.annotated.changes import Change
@@ -21,6 +21,7 @@ from logmq.api.codec.annotated.secrets import has_secrets
 from logmq.api.codec.annotated.values import ValueType
 from logmq.api.codec.json_values import UNRESOLVED
 from logmq.api.codec.plans import SCALARS
+from logmq.api.refusals import RefusedTypeError
 from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.keywords import unpacked_keywords
@@ -34,6 +35,8 @@ _log = logger("logmq.jobs")
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _NAMED = (inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+_FAULTS_OF_VALUES = (TypeError, ValueError, OverflowError, RecursionError, MsgspecError)
+"""Any other error of a serializer or a validator, such as a lost connection, may be gone in a job's next attempt."""
 _RETURN = "return"
 _SHAPES_MAX = 32
 """For each task, so many ways of passing its arguments are checked only once."""
@@ -277,7 +280,9 @@ class TaskSignature:
     def _match(self, positional_count: int, *keywords: str) -> list[str]:
         """Check the shape of a call, and return the parameter of each positional argument. Raises: TypeError."""
         for name in self.provided.intersection(keywords):
-            raise TypeError(f"the argument {name} of task {self._name} is provided by middleware, so leave it out")
+            raise RefusedTypeError(
+                f"the argument {name} of task {self._name} is provided by middleware, so leave it out"
+            )
         try:
             bound = self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
             if self._keywords is not None:
@@ -285,7 +290,7 @@ class TaskSignature:
         except TypeError as error:
             known = self._signature.parameters.keys() | self._named.keys()
             advice = advice_on_options([name for name in keywords if name not in known])
-            raise TypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
+            raise RefusedTypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
         return self._positional + [self._other_positional] * (positional_count - len(self._positional))
 
     def _type(self, parameter: str) -> ValueType:
@@ -298,9 +303,10 @@ class TaskSignature:
         try:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
-            self._refuse(parameter, value, error)
+            is_incurable = isinstance(error, _FAULTS_OF_VALUES)
+            self._refuse(parameter, value, error, RefusedTypeError if is_incurable else TypeError)
         if change is not None and self._refuses_changes:
-            raise TypeError(self._problem_of(parameter, change))
+            raise RefusedTypeError(self._problem_of(parameter, change))
         return Raw(stored)
 
     def _problem_of(self, parameter: str, change: Change) -> str:
@@ -313,12 +319,12 @@ class TaskSignature:
             self._reported.add(parameter)
             _log.warning("task %s: %s", self._name, message)
 
-    def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:
+    def _refuse(self, parameter: str, value: object, error: Exception, kind: type[TypeError] = TypeError) -> NoReturn:
         """Raise the TypeError for a value that cannot be stored as JSON, without revealing any secret in it."""
         problem = f"cannot store {self._describe(parameter, path_of_fault(error, value))}"
         if validation_error_in(error) and (self._type(parameter).declares_secrets or has_secrets(value)):
-            raise TypeError(f"{problem}: {reason_without_secrets(error)}") from None
-        raise TypeError(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
+            raise kind(f"{problem}: {reason_without_secrets(error)}") from None
+        raise kind(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
 
     def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
         """Convert JSON to the type of a parameter, or of the return value. Raises: TypeError."""

@@ -35,7 +35,7 @@ from logmq.broker.producing.contents import Content
 from logmq.broker.producing.own_times import check_keeps_times, has_own_times
 from logmq.broker.producing.partitioner import Choice, Partitioner
 from logmq.broker.producing.rules import RecordRefused, check_size
-from logmq.errors import LogMQError, UnknownPartition, UnknownTopic, ValuesOnly
+from logmq.errors import LogMQError, Throttled, UnknownPartition, UnknownTopic, ValuesOnly
 from logmq.limits import HTTP_RECORDS_AT_ONCE_MAX, KIB
 from logmq.model import Format, Octets, TopicMetadata, TopicPartition
 from logmq.protocols.bursts import pace
@@ -204,7 +204,10 @@ class TopicWriter:
     async def _append(self, encoded: list[EncodedRecords]) -> tuple[list[EncodedRecords], Appending]:
         broker = self._origin.broker
         appends = [each.append for each in encoded]
+        topic = broker.topics.get(self._name)
         await pace(broker, appends)
+        if broker.topics.with_id(topic.id) is None:
+            raise Throttled("the topic was deleted while the request waited")
         atomic = len(appends) > 1 and broker.has_one_leader([append.partition for append in appends])
         return encoded, broker.records.append(appends, atomic=atomic)
 

@@ -5,7 +5,7 @@ import json
 from collections.abc import Awaitable
 
 import pytest
-from tests.simulation.product.simulation import Simulation, on_both_engines, on_one_broker
+from tests.simulation.product.simulation import Response, Simulation, on_both_engines, on_one_broker
 
 import logmq
 from logmq.limits import QUEUE_CATCH_UP_S
@@ -60,16 +60,20 @@ async def test_a_burst_waits_until_the_queue_has_examined_the_earlier_jobs(simul
     working.cancel()
 
 
-@on_one_broker
-async def test_a_burst_over_http_waits_too(simulation: Simulation) -> None:
-    shop = Shop(simulation)
-    working = await shop.work()
+async def burst_over_http(simulation: Simulation) -> Response:
     headers = {"logmq-job-limit": "exports", "logmq-job-limit-places": "1"}
     record = {
         "value": json.dumps({"task": "limited"}),
         "headers": [{"name": name, "value": value} for name, value in headers.items()],
     }
-    burst = simulation.http("POST", f"/topics/{TOPIC}/records", {"records": [record] * BURST})
+    return await simulation.http("POST", f"/topics/{TOPIC}/records", {"records": [record] * BURST})
+
+
+@on_one_broker
+async def test_a_burst_over_http_waits_too(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    working = await shop.work()
+    burst = burst_over_http(simulation)
     assert 2 <= await shop.time_behind_unread_job(burst, reading_s=2) < QUEUE_CATCH_UP_S
     assert (await shop.mq.queue(GROUP, TOPIC).info()).waiting == BURST + 1
     working.cancel()
@@ -100,3 +104,17 @@ async def test_a_queue_without_workers_delays_no_burst(simulation: Simulation) -
     await shop.mq.queue(GROUP, TOPIC).create()
     burst = shop.mq.enqueue_many([shop.limited.bind()] * BURST)
     assert await shop.time_behind_unread_job(burst, reading_s=2) < 0.5
+
+
+@on_one_broker
+async def test_a_waiting_burst_does_not_reach_a_new_topic_of_the_same_name(simulation: Simulation) -> None:
+    shop = Shop(simulation)
+    working = await shop.work()
+    burst = asyncio.create_task(shop.time_behind_unread_job(burst_over_http(simulation), reading_s=2))
+    await asyncio.sleep(1)
+    working.cancel()
+    await shop.mq.delete_topic(TOPIC)
+    await shop.mq.create_topic(TOPIC)
+    await burst
+    (partition,) = (await shop.mq.describe_topic(TOPIC)).partitions
+    assert partition.end_offset == 0

@@ -88,7 +88,7 @@ def _used_attempts(queue: Queue, index: int, count: int) -> dict[int, int]:
 
 
 def _jobs_behind_suspects(queue: Queue, index: int, count: int) -> dict[int, int]:
-    """As `_used_attempts`, but without suspects.
+    """The used attempts of the next `count` jobs that are no suspects, by their offsets.
 
     Each suspect takes a whole worker. So other jobs get a turn after each, or they would wait for all suspects.
     """

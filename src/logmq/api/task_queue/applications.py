@@ -26,6 +26,11 @@ def group_of_application(name: str | None) -> str:
     return name
 
 
+def needs_naming(group: str) -> bool:
+    """Whether only a client with the argument `application` can have this group."""
+    return group != DEFAULT_GROUP and group not in _TAKEN
+
+
 def queue_prefix(group: str) -> str:
     """What the topics of an application's queues begin with."""
     return group + _QUEUE

@@ -62,6 +62,8 @@ class Registry[T: RegisteredTask]:
     def __init__(self, application: str | None = None, defaults: Mapping[str, Any] | None = None) -> None:
         """Check the application's name and the defaults of its tasks. Raises: TypeError, ValueError, RequestError."""
         self.group = group_of_application(application)
+        self.is_named = application is not None
+        """Whether the program has named its application, even if that name is the default one."""
         self.defaults = checked_defaults(defaults)
         self.by_name: dict[str, T] = {}
         self.handlers: dict[tuple[str, str], Any] = {}

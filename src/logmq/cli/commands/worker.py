@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import os
 import sys
 import traceback
 from collections.abc import Callable, Mapping
@@ -15,7 +16,7 @@ import click
 
 from logmq.api.async_client import AsyncLog, BlockingTwin
 from logmq.api.log import Log
-from logmq.api.task_queue.applications import queue_topic
+from logmq.api.task_queue.applications import needs_naming, queue_topic
 from logmq.api.task_queue.command import FLAGS, PROCESS_FLAGS, flag_name, run_command, work_arguments
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
@@ -94,6 +95,7 @@ def worker(
     sys.path.insert(0, str(Path.cwd()))
     _client.cache_clear()  # a program may run this command more than once
     log = _client(application)
+    _check_intended_application(log, application)
     arguments = work_arguments(_values(flags))
     if lifespan is not None:
         arguments["lifespan"] = _imported(lifespan)
@@ -144,6 +146,21 @@ def _client(application: str) -> Log | AsyncLog:
         kinds = "a logmq.Client, AsyncClient or Broker"
         raise click.UsageError(f"{application} must {verb} {kinds}, not {type(log).__name__}")
     return log
+
+
+def _check_intended_application(log: Log | AsyncLog, path: str) -> None:
+    """Refuse a client without a name if the environment seems to give it one. Raises: UsageError.
+
+    Clients cannot follow the variable, since a program that has it set would leave its waiting jobs behind.
+    """
+    intended = os.environ.get("LOGMQ_APPLICATION")
+    if intended and needs_naming(intended) and not log._tasks.is_named:
+        raise click.UsageError(
+            f"LOGMQ_APPLICATION is {intended!r}, but clients do not read that variable, and {path} names no"
+            f" application, so this worker would run the jobs of the application {log._tasks.group!r}. If that is"
+            f" right, unset the variable for the worker. Otherwise pass application={intended!r} to the client, also"
+            " in the programs that enqueue; jobs that are already waiting do not move"
+        )
 
 
 @dataclass

@@ -218,6 +218,30 @@ def test_the_command_runs_tasks_in_processes(logmq_own_broker, tmp_path, method)
     assert (code, output) == (0, "Working on app.other, app.plain\nplain 1\nother x\n")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("client", ["Client()", "AsyncClient(task_defaults={'max_attempts': 3})"])
+def test_the_command_refuses_an_application_that_only_the_environment_names(logmq_own_broker, tmp_path, client):
+    (tmp_path / "app.py").write_text(APP.replace("Client()", client))
+    job = logmq_own_broker.remote_task("app.plain").enqueue(1)
+    variables = {"LOGMQ_SERVER": logmq_own_broker.address, "LOGMQ_APPLICATION": "staging"}
+    code, output = run([*WORKER, "--timeout=0"], cwd=tmp_path, variables=variables)
+    assert (code, job.status().state) == (2, "ready")
+    assert "pass application='staging' to the client" in output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("named", "variable"),
+    [(None, ""), (None, "tasks"), (None, "celery"), (None, "django"), ("tasks", "staging"), ("shop", "staging")],
+)
+def test_the_command_follows_its_client_whatever_the_environment_names(logmq_own_broker, tmp_path, named, variable):
+    (tmp_path / "app.py").write_text(APP.replace("Client()", f"Client(application={named!r})"))
+    logmq_own_broker.topic(f"{named or 'tasks'}.queue.default", dict).send({"task": "app.plain", "args": [1]})
+    variables = {"LOGMQ_SERVER": logmq_own_broker.address, "LOGMQ_APPLICATION": variable}
+    code, output = run([*WORKER, "--timeout=0"], cwd=tmp_path, variables=variables)
+    assert (code, output) == (0, "Working on app.other, app.plain\nplain 1\n")
+
+
 UNIMPORTABLE = """
 import atexit, logmq, math, multiprocessing
 

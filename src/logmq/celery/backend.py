@@ -42,7 +42,7 @@ _log = logger(__name__)
 
 _CHORD_PARTITION_COUNT = 4
 _CHORD_LIFETIME_S = 7 * 86_400
-"""How long a chord may take at least; longer if results are kept longer."""
+"""How long a chord may take at least. `result_expires` and `result_chord_expires` can only extend that."""
 
 type Meta = dict[str, Any]
 
@@ -89,6 +89,14 @@ class Backend(KeyValueStoreBackend):
     @property
     def _lifetime_s(self) -> float:
         return float(self.expires or math.inf)
+
+    @property
+    def _chord_lifetime_s(self) -> float:
+        """The longer of `result_expires` and `result_chord_expires`. For both, 0 means for ever."""
+        expires = self.app.conf.get("result_chord_expires")  # older releases of Celery have no attribute for it
+        if expires is None:
+            return self._lifetime_s
+        return max(self._lifetime_s, float(self.prepare_expires(expires, float) or math.inf))
 
     def as_uri(self, include_password: bool = False) -> str:
         """The URL, as the worker's banner shows it."""
@@ -255,6 +263,18 @@ class Backend(KeyValueStoreBackend):
         is_lazy = type(results) not in (list, tuple)  # a generator, which must not be consumed yet
         if not is_lazy and any(isinstance(one, GroupResult) for one in results):
             self.app.GroupResult(group_id, results).save(backend=self)
+            self._keep_for_nested_chord(group_id, self.get_key_for_group(group_id))
+
+    @translating_errors
+    def _keep_for_nested_chord(self, group_id: str, key: bytes) -> None:
+        """If a chord has a saved header, keep a value for `result_chord_expires`.
+
+        The last part of such a chord reads the header, and the result of each part.
+        """
+        if self._chord_lifetime_s == self._lifetime_s or self._results.get(self.get_key_for_group(group_id)) is None:
+            return
+        if (record := self._results.get(key)) is not None:
+            self._results.set(key, record.value, self._chord_lifetime_s)
 
     @translating_errors
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
@@ -270,6 +290,7 @@ class Backend(KeyValueStoreBackend):
         """Note that a part has finished, and send the chord's callback if it was the last one."""
         if not (request.id and request.group):
             return
+        self._keep_for_nested_chord(request.group, self.get_key_for_task(request.id))
         chord = translating_errors(self._chord)(request.group)
 
         def finish_part(value: Any, _: str | None) -> Completion | None:
@@ -300,7 +321,7 @@ class Backend(KeyValueStoreBackend):
             self.on_chord_part_return(request, states.SUCCESS, meta["result"])
 
     def _chord(self, group_id: str) -> Chord:
-        lifetime_s = max(self._lifetime_s, _CHORD_LIFETIME_S)
+        lifetime_s = max(self._chord_lifetime_s, _CHORD_LIFETIME_S)
         state = self._results.topic("chords", lifetime_s)
         parts = self._results.topic("chord-parts", lifetime_s, log_partition_count=_CHORD_PARTITION_COUNT)
         return Chord(self.get_key_for_chord(group_id), self._namespace.log, state, parts)

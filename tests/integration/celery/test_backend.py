@@ -6,6 +6,7 @@ import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from types import SimpleNamespace
 
 import pytest
@@ -179,6 +180,31 @@ def test_a_chord_body_is_queued_once(url: str, monkeypatch: pytest.MonkeyPatch, 
 
         list(pool.map(finish, range(4)))
         assert project.app.control.purge() == 2
+
+
+def test_chords_are_kept_for_result_chord_expires(url: str, namespace: str, log: logmq.Client) -> None:
+    """The setting only extends their time, and a chord without nested groups keeps no result for longer."""
+    for expires, retention in [(60, "7d"), (None, "7d"), (timedelta(days=30), "30d"), (0, "none")]:
+        with Project(url, result_chord_expires=expires) as project:
+            project.app.backend.mark_as_done("part", 1, only_part(project, project.task("echo").s()))
+        topics = [log.describe_topic(f"{namespace}.{kind}") for kind in ("chords", "chord-parts", "results")]
+        assert [topic.settings["retention.ms"] for topic in topics] == [retention, retention, "1d"]
+
+
+def test_a_chord_with_nested_groups_outlasts_result_expires(url: str) -> None:
+    """Its body still gets the results in the structure of the header."""
+    with Project(url, result_expires=60, result_chord_expires=3600) as project:
+        app, body = project.app, project.task("echo").s()
+        header = [app.GroupResult("inner", [app.AsyncResult("early")]), app.AsyncResult("late")]
+        with time_machine.travel(time.time() - 600):
+            app.backend.apply_chord(("chord", header), body)
+            app.backend.set_chord_size("chord", 2)
+            app.backend.mark_as_done("early", 1, Context(id="early", group="chord", group_index=0, chord=body))
+        app.backend.mark_as_done("late", 2, Context(id="late", group="chord", group_index=1, chord=body))
+
+        with app.connection_for_read() as connection, connection.SimpleQueue(app.amqp.queues["celery"]) as queue:
+            arguments, _, _ = queue.get(timeout=WAIT_S).decode()
+        assert arguments == [[[1], 2]]
 
 
 def test_large_results_pass_through_a_chord(url: str, namespace: str, log: logmq.Client) -> None:

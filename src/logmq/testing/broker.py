@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from logmq.api.outbox.testing import hidden_jobs, test_brokers
-from logmq.api.session.attached import attached_clients
+from logmq.api.session.attached import attached
 from logmq.embedded import broker as embedded
 from logmq.embedded.host import BrokerThread, ProgramHost
 from logmq.testing import jobs
@@ -82,18 +82,20 @@ class Broker(embedded.Broker):
 
         The client's connections are closed when the block begins, and when it ends. Spawned worker processes would not
         use this broker, so within the block `work` raises `RuntimeError` instead of spawning them.
+
+        Within the block, all calls of a blocking client's `work` run its async tasks on one event loop. The end of the
+        block cancels the asyncio tasks that are left on that loop.
         """
         if not hasattr(client, "_reconnect"):
             raise TypeError(f"client must be a logmq.Client or AsyncClient, not {type(client).__name__}")
         original = client._new_session
         client._reconnect(self._runner().session._new_session)
         self._attached.append(client)
-        attached_clients.append(client)
         try:
-            yield
+            with attached(client):  # the tasks that its end cancels must still reach this broker
+                yield
         finally:
             self._attached.remove(client)
-            attached_clients.remove(client)
             hidden_jobs.clear()
             client._reconnect(original)
 

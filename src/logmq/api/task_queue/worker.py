@@ -336,7 +336,7 @@ def run(client: WorkerClient, work: Work) -> bool:
 
     is_one_at_a_time = options.processes is None and options.concurrency == 1
     with django.lent_by_test(to_jobs=is_one_at_a_time) if test_brokers and work.application else nullcontext():
-        return entry.work(work.handler, options, client._runner, has_coroutines=work.has_coroutines)
+        return entry.work(work.handler, options, client._runner, has_coroutines=work.has_coroutines, owner=client)
 
 
 async def run_async(twin: WorkerClient, work: Work, check_open: Callable[[], object]) -> bool:

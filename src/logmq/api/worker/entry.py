@@ -5,12 +5,14 @@ import threading
 from collections.abc import Awaitable, Callable, Iterable
 from concurrent.futures import Future
 from contextlib import closing, suppress
+from contextvars import copy_context
 from functools import partial
 from typing import Any, NoReturn
 
 from logmq.api.jobs.asynchronous import TaskHandle
 from logmq.api.jobs.blocking import ThreadHandle
 from logmq.api.jobs.handles import WorkerHandle
+from logmq.api.session.attached import asyncio_runner, is_loop_running
 from logmq.api.session.runner import SessionThread
 from logmq.api.session.session import ClientSession
 from logmq.api.worker import exits
@@ -36,8 +38,12 @@ _log = logger("logmq.jobs")
 _OPEN_CHECK_S = 0.5
 
 
-def work(handler: Handler, options: WorkOptions, client: ClientThread, *, has_coroutines: bool = False) -> bool:
+def work(
+    handler: Handler, options: WorkOptions, client: ClientThread, *, has_coroutines: bool = False, owner: object = None
+) -> bool:
     """Run a worker with the slots that its options ask for, and block until the worker stops.
+
+    `owner` is the program's client, for which a test may keep an event loop.
 
     Returns whether a signal has stopped it.
     """
@@ -49,21 +55,16 @@ def work(handler: Handler, options: WorkOptions, client: ClientThread, *, has_co
     if not has_coroutines:
         return _SupervisedWorker(options, client, partial(ThreadSlots, handler, options, client())).run()
 
-    _check_no_running_loop()
+    if is_loop_running():
+        raise RuntimeError(
+            "work() cannot run async tasks while an event loop is running on this thread, as in an async test;"
+            " use `await asyncio.to_thread(mq.work, timeout=0)`, or `await mq.work()` of an AsyncClient"
+        )
     working = work_beside_loop(handler, options, client, check_open=client)
-    return exits.run_despite_exits(working, to_thread.calling_job) if options.survives_exits else asyncio.run(working)
-
-
-def _check_no_running_loop() -> None:
-    """Raise RuntimeError if an event loop is running on this thread, since async tasks need a loop of their own."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return
-    raise RuntimeError(
-        "work() cannot run async tasks while an event loop is running on this thread, as in an async test;"
-        " use `await asyncio.to_thread(mq.work, timeout=0)`, or `await mq.work()` of an AsyncClient"
-    )
+    with asyncio_runner(owner, working) as runner:
+        if options.survives_exits:
+            return exits.run_despite_exits(runner.get_loop(), working, to_thread.calling_job)
+        return runner.run(working, context=copy_context())  # a kept runner has the context of its first call
 
 
 async def work_beside_loop(

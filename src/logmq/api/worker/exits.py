@@ -19,8 +19,10 @@ def is_from_signal_handler(error: BaseException) -> bool:
     return any(frame.f_code in codes for frame, _ in traceback.walk_tb(error.__traceback__))
 
 
-def run_despite_exits[T](main: Coroutine[Any, Any, T], calling_job: ContextVar[object]) -> T:
-    """Run a coroutine on a new event loop, which survives SystemExit in any asyncio task that a job has started.
+def run_despite_exits[T](
+    loop: asyncio.AbstractEventLoop, main: Coroutine[Any, Any, T], calling_job: ContextVar[object]
+) -> T:
+    """Run a coroutine on an idle event loop, which survives SystemExit in any asyncio task that a job has started.
 
     `asyncio.run` would end then. Here only that task fails.
     """
@@ -37,9 +39,9 @@ def run_despite_exits[T](main: Coroutine[Any, Any, T], calling_job: ContextVar[o
         errors = [task.exception() for task in tasks_of_jobs if task.done() and not task.cancelled()]
         return error in errors and not is_from_signal_handler(error)
 
-    with asyncio.Runner() as runner:
-        loop = runner.get_loop()
-        loop.set_task_factory(new_task)
+    previous_factory = loop.get_task_factory()
+    loop.set_task_factory(new_task)
+    try:
         working = loop.create_task(main)
         while True:
             try:
@@ -47,3 +49,5 @@ def run_despite_exits[T](main: Coroutine[Any, Any, T], calling_job: ContextVar[o
             except SystemExit as error:
                 if not is_from_job(error):
                     raise
+    finally:
+        loop.set_task_factory(previous_factory)

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from logmq.api.session.attached import attached_clients
+from logmq.api.session.attached import attachments
 from logmq.api.worker.databases import django
 
 
@@ -26,7 +26,7 @@ def check_spawning_is_safe() -> None:
     """Refuse to spawn from a test whose jobs would reach the real services. Raises: RuntimeError."""
     if django.is_testing():
         danger = "in a Django test: they would load the real settings, and use the real database"
-    elif attached_clients:
+    elif attachments:
         danger = "while a client is attached to a test broker: their jobs would use the client's real broker"
     else:
         return

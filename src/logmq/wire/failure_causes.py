@@ -30,6 +30,7 @@ _FRAME = re.compile(r'File "([^"\n]*)", line ([0-9]{1,9}), in ([^\n]*)(?:\n[ |]{
 _EXCEPTION = re.compile(r"[A-Za-z_][\w.<>]*(?=: |$)")
 _VARIABLE = re.compile(r"\S*[0-9]\S*")
 _LIBRARY = re.compile(r"^<frozen |/(?:site-packages|dist-packages|lib/python3[^/]*|Lib|logmq)/")
+_COMPILED = re.compile(r"<.*>|(?![/\\]|[A-Za-z]:).*\.(?:py|pyx|pxd|pxi)")
 
 
 class Cause(NamedTuple):
@@ -92,15 +93,27 @@ def _cause_in(task: str | None, message: str, traceback: str) -> Cause:
     if not frames:
         return Cause(_id_of(task, exception), task, exception, None)
     package = (task or "").partition(".")[0]
-    path, line, function, statement = next((one for one in reversed(frames) if _is_own(one[0], package)), frames[-1])
+    own = [frame for frame in frames if _is_own(frame[0], package)]
+    # A program that is frozen, or run with `python -c`, has nothing but frames that look compiled.
+    surely_own = [frame for frame in own if not looks_compiled(frame[0]) or frame[0].startswith(f"{package}/")]
+    path, line, function, statement = (surely_own or own or frames)[-1]
     file = path.replace("\\", "/").rpartition("/")[2]
     place = f"{file}:{line} in {function}"[:_TEXT_LENGTH_MAX]
     return Cause(_id_of(task, exception, file, function, statement), task, exception, place)
 
 
+def looks_compiled(path: str) -> bool:
+    """Whether a frame's path looks like that of compiled or generated code, and so does not show where it is installed.
+
+    Cython keeps the relative path of its build, such as `lib/sqlalchemy/engine/_result_cy.py`. Generated code has a
+    name such as `<string>`. Python gives an imported module an absolute path.
+    """
+    return _COMPILED.fullmatch(path) is not None
+
+
 @lru_cache(maxsize=1_000)
 def _is_own(path: str, package: str) -> bool:
-    """Whether a file belongs to the application, which may be installed like a library."""
+    """Whether a file may belong to the application, which may be installed like a library."""
     path = path.replace("\\", "/")
     return f"-packages/{package}/" in path or _LIBRARY.search(path) is None
 

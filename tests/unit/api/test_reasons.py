@@ -64,3 +64,9 @@ def test_a_program_that_is_installed_as_a_package_keeps_its_frame() -> None:
     packages = ["framework"] * 30 + ["shop"] + ["driver"] * 30
     frames = [f'  File "/venv/site-packages/{package}/a.py", line 1, in call\n    call()\n' for package in packages]
     assert "/shop/" in with_traceback("KeyError", [TRACEBACK_TITLE, *frames, "KeyError\n"])
+
+
+def test_compiled_frames_do_not_displace_the_programs_innermost_frame() -> None:
+    paths = ["/app/tasks.py", "/app/queries.py", *["lib/sqlalchemy/engine/_result_cy.py"] * 100]
+    frames = [f'  File "{path}", line 1, in call\n    call()\n' for path in paths]
+    assert "/app/queries.py" in with_traceback("KeyError", [TRACEBACK_TITLE, *frames, "KeyError\n"])

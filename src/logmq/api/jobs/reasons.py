@@ -19,6 +19,7 @@ from pathlib import Path
 
 from logmq.limits import JOB_REASON_SIZE_MAX
 from logmq.values.arguments import checked
+from logmq.wire.failure_causes import looks_compiled
 
 TRACEBACK_TITLE = "Traceback (most recent call last):\n"
 _OMISSION = "  ...\n"
@@ -27,8 +28,9 @@ _PART_COUNT_MIN = 6
 _FRAME = re.compile(r'[ |]+File "(.*)", line ')
 _CARETS = re.compile(r"^[ |]+[~^]+\n", re.MULTILINE)
 _INSTALLED = re.compile(r".*(?:site|dist)-packages[/\\][^/\\]+")
-_OTHER_LIBRARIES = ("<frozen ", str(Path(traceback.__file__).parent), str(Path(__file__).parents[2]))
+_OTHER_LIBRARIES = (str(Path(traceback.__file__).parent), str(Path(__file__).parents[2]))
 """How the file names of the standard library and of LogMQ begin."""
+_UNKNOWN_LIBRARY = "<compiled>"
 
 
 def reason_text(reason: object) -> str:
@@ -96,6 +98,8 @@ def _library_of(path: str) -> str:
     """The directory of the library that has this file; empty for the program's own files."""
     if installed := _INSTALLED.match(path):
         return installed[0]
+    if looks_compiled(path):
+        return _UNKNOWN_LIBRARY
     return next(filter(path.startswith, _OTHER_LIBRARIES), "")
 
 

@@ -96,6 +96,53 @@ def test_a_cause_is_the_applications_innermost_frame_in_any_release() -> None:
     assert len({cause_of("shop.mail", error).id for error in others} | {cause_of("shop.bill", KEY_ERROR).id}) == 5
 
 
+@pytest.mark.parametrize(
+    "path",
+    [
+        "lib/sqlalchemy/engine/_result_cy.py",
+        "lib\\sqlalchemy\\cyextension\\resultproxy.pyx",
+        "asyncpg/protocol/protocol.pyx",
+        "<sqlalchemy generated cached method>",
+        "<string>",
+    ],
+)
+def test_the_compiled_frame_of_a_library_is_not_the_place_of_a_cause(path: str) -> None:
+    def place(caller: str) -> str | None:
+        return cause_of("shop.mail", traceback_of("NoResultFound", (caller, 7, "load"), (path, 500, "one"))).place
+
+    assert [place("/app/users.py"), place("C:\\app\\orders.py")] == ["users.py:7 in load", "orders.py:7 in load"]
+
+
+@pytest.mark.parametrize(
+    ("outer", "inner"),
+    [("/app/shop/mail.py", "shop/fast.pyx"), ("/app/shop/mail.py", "mail.html"), ("main.py", "billing.py")],
+    ids=["compiled", "template", "frozen"],
+)
+def test_the_applications_own_frame_may_have_a_relative_path(outer: str, inner: str) -> None:
+    library = ("/venv/lib/python3.14/site-packages/httpx/_client.py", 900, "send")
+    error = traceback_of("OSError", (outer, 7, "outer"), (inner, 9, "inner"), library)
+    assert cause_of("shop.mail", error).place.endswith(":9 in inner")
+
+
+def test_failures_in_sqlalchemy_are_grouped_by_the_query_that_has_failed() -> None:
+    sa = pytest.importorskip("sqlalchemy")
+    engine = sa.create_engine("sqlite://")
+
+    def load_user(connection) -> None:
+        connection.execute(sa.text("select 1 where 0")).one()
+
+    def load_order(connection) -> None:
+        connection.execute(sa.text("select 2 where 0")).one()
+
+    functions = []
+    for load in load_user, load_order:
+        with engine.connect() as connection, pytest.raises(sa.exc.NoResultFound) as caught:
+            load(connection)
+        functions.append(cause_of("shop.mail", reason_text(caught.value)).place.split()[-1])
+    engine.dispose()
+    assert functions == ["load_user", "load_order"]
+
+
 FORGED_FRAME = '\n  File "/app/evil.py", line 1, in forged\nForgedError: boom'
 
 

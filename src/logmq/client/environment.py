@@ -22,4 +22,4 @@ def password_in(data: bytes, where: str) -> str:
     try:
         return decode_text(data.partition(b"\n")[0]).rstrip("\r")
     except NotText as error:
-        raise ValueError(f"the password in {where} cannot be read: {error}; save it as UTF-8") from None
+        raise ValueError(f"the password in {where} cannot be read: {error}; save it as {error.wanted}") from None

@@ -140,7 +140,7 @@ def _read_file(file: Path) -> dict[str, Any]:
     except OSError as error:
         raise InvalidConfig(f"configuration file {file}: {error.strerror or error}") from error
     except NotText as error:
-        raise InvalidConfig(f"configuration file {file}: {error}; save it as UTF-8") from error
+        raise InvalidConfig(f"configuration file {file}: {error}; save it as {error.wanted}") from error
     except tomllib.TOMLDecodeError as error:
         raise InvalidConfig(f"configuration file {file}: not a TOML file: {error}") from error
     values: dict[str, Any] = {}

@@ -107,7 +107,7 @@ class SchemaFiles:
         try:
             return decode_text(data).encode()
         except NotText as error:
-            raise UndecodablePayload(f"{error}; save it as UTF-8") from None
+            raise UndecodablePayload(f"{error}; save it as {error.wanted}") from None
 
     def _read(self, file: str) -> bytes:
         try:

@@ -7,6 +7,15 @@ import io
 class NotText(ValueError):
     """The bytes are not text in the expected encoding. The caller adds what the user can do about that."""
 
+    wanted = "UTF-8"
+    """What the text should be instead, for that advice."""
+
+
+class HasNul(NotText):
+    """The bytes can be decoded, but have a NUL. UTF-16 without a byte-order mark would otherwise pass for UTF-8."""
+
+    wanted = "UTF-8 without NUL characters"
+
 
 class TextDecoder:
     """Decodes a text that arrives in chunks."""
@@ -27,8 +36,9 @@ class TextDecoder:
             raise self._refusal(error.object.count(b"\n", 0, error.start)) from None
         except UnicodeError:  # the codec of UTF-16 misses its byte-order mark
             raise self._refusal(0) from None
-        if (position := text.find("\0")) >= 0:  # as in UTF-16 without a mark, which is otherwise valid UTF-8
-            raise self._refusal(text.count("\n", 0, position))
+        if (position := text.find("\0")) >= 0:
+            line_number = self._line_number + text.count("\n", 0, position)
+            raise HasNul(f"line {line_number:,} has a NUL character, which is a sign of binary data or UTF-16")
 
         if self._is_at_start and text:  # most codecs leave the mark in the text
             self._is_at_start = False

@@ -258,7 +258,7 @@ async def test_avro_types_can_be_defined_in_other_files(tmp_path: Path) -> None:
         (b'syntax = "proto3";', "the Avro schema is not JSON"),
         (
             '{"type": "int"}'.encode("utf-16-le"),
-            "(Windows often saves UTF-16 or cp1252); save it as UTF-8",
+            "has a NUL character, which is a sign of binary data or UTF-16; save it as UTF-8 without NUL characters",
         ),
         (b'{"type": "shop.Customer"}', "and there is no file shop.Customer.avsc"),
     ],

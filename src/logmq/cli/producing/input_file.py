@@ -182,7 +182,8 @@ class InputFile:
         except NotText as error:
             raise UnusableInput(
                 f"cannot read {self.name}: {error}; name its encoding, as in --encoding utf-16 or --encoding cp1252, or"
-                f" save it as UTF-8. For binary data, use --format whole, or --encoding {BYTES} to store each line"
+                f" save it as {error.wanted}. For binary data, use --format whole, or --encoding {BYTES} to store"
+                " each line"
             ) from None
 
     def check_is_text(self) -> None:

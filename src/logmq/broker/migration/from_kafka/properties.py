@@ -70,7 +70,7 @@ def read_properties(path: Path) -> Properties:
     try:
         lines = TextDecoder(translates_line_ends=True).decode(path.read_bytes(), last=True).split("\n")
     except NotText as error:
-        raise InvalidConfig(f"cannot read {path}: {error}; save it as UTF-8") from None
+        raise InvalidConfig(f"cannot read {path}: {error}; save it as {error.wanted}") from None
     is_java = any(line.lstrip().startswith(_JAVA_ONLY) for line in lines)
 
     found: dict[str, str] = {}

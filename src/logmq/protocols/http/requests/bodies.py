@@ -172,7 +172,7 @@ def utf8_of(body: bytes) -> bytes:
 
 def wrong_encoding(error: NotText) -> InvalidInput:
     """The error for a body that should be text, and is not."""
-    return InvalidInput(f"the body cannot be read: {error}; send text as UTF-8, and bytes as base64")
+    return InvalidInput(f"the body cannot be read: {error}; send text as {error.wanted}, and bytes as base64")
 
 
 def decoded[T](data: bytes, decoder: msgspec.json.Decoder[T]) -> T:

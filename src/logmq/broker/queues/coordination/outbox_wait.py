@@ -74,5 +74,6 @@ def _are_younger(ages_ms: list[int | None], limit_ms: int) -> bool:
 def _problem(group: str) -> str:
     return (
         f"group {group} keeps its expired results for up to {show_duration(OUTBOX_WAIT_MAX_MS)}, since jobs that need"
-        " them may be waiting in an outbox; start a worker, or see `logmq task outboxes`"
+        " them may be waiting in an outbox; start a worker, or see"
+        f" `logmq task workers --outboxes --application {group}`"
     )

@@ -27,6 +27,7 @@ from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing import state_log
 from logmq.broker.queues.storing.rows import Scanned
+from logmq.broker.queues.tools.selection import JobSelection
 from logmq.errors import InvalidJobHeader
 from logmq.model import TopicPartition
 from logmq.records import batches
@@ -544,6 +545,22 @@ async def test_all_delayed_jobs_of_a_backlog_can_be_run_now(rig: Rig) -> None:
     await rig.ack(await skip_backlog(rig))
     await send_backlog(rig, priority=-10, delay="1h")
     assert await rig.broker.queues.retry(GROUP, TOPIC, None, ["delayed", "waiting"]) == 300
+
+
+@pytest.mark.usefixtures("short_read_ahead")
+@pytest.mark.parametrize("is_by_filter", [False, True])
+@on_one_broker
+async def test_a_delayed_job_behind_a_backlog_without_priorities_can_be_run_now(rig: Rig, is_by_filter: bool) -> None:
+    await rig.create()
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await send_backlog(rig)
+    await rig.send(USUAL, delay="1h")
+    if is_by_filter:
+        wanted = JobSelection(None, ["delayed"])
+        assert await rig.broker.queues.bulk_changes.change(GROUP, [TOPIC], wanted, is_retry=True) == 1
+    else:
+        assert await rig.broker.queues.retry(GROUP, TOPIC, None, ["delayed"]) == 1
+    assert await drain(rig) == list(range(301))
 
 
 @on_one_broker

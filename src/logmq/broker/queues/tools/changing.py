@@ -219,9 +219,6 @@ def _last_offsets(served: ServedQueue, request: _Request) -> dict[int, int]:
 
     if request.choice.is_only_failed:
         return {}
-    # Without priorities, a retry of all delayed jobs covers only those that the queue has read.
-    if request.action == _RETRIED and not served.queue.state.has_priorities:
-        return {}
     for index in indexes:
         bounds = served.intake.backlog.bounds(index)
         if not bounds:  # the end of the partition is not known

@@ -14,7 +14,7 @@
     │   ├── UnknownTransaction, InvalidTransactionState, InvalidTransactionTimeout
     │   ├── UnknownQueue, TooManyQueues, GroupInUse, InvalidJobHeader, InvalidJobId, InvalidJobRequest
     │   ├── UnknownJob, LockLost, JobFinished (JobFinishedElsewhere), WrongJobState, JobOvertaken
-    │   ├── InvalidSchedule, UnknownSchedule, TooManySchedules, RegistryError
+    │   ├── InvalidSchedule, UnknownSchedule, ScheduleDeclared, TooManySchedules, RegistryError
     │   ├── Conflict            read again, and decide again: the condition of an append does not hold
     │   └── OffsetOutOfRange
     ├── RetriableError          nothing was stored: the same request may work later
@@ -244,6 +244,14 @@ class UnknownSchedule(RequestError):
 
     def __init__(self, topic: str, name: str) -> None:
         super().__init__(f"topic {topic!r} has no schedule {name!r}")
+
+
+class ScheduleDeclared(RequestError):
+    """The schedule cannot be deleted, since a connected worker declares it and would set it again."""
+
+    def __init__(self, name: str, declaration: str) -> None:
+        problem = f"a connected worker declares the schedule {name!r}, and would set it again"
+        super().__init__(f"{problem}; remove {declaration} and deploy that, or stop those workers first")
 
 
 class TooManySchedules(RequestError):

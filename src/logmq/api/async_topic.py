@@ -524,7 +524,10 @@ class AsyncTopic[T](TopicHandle[T]):
         return await self._schedule_admin(self._session()).run(name)
 
     async def delete_schedule(self, name: str) -> None:
-        """Delete a schedule. The messages that it has sent stay. Raises `UnknownSchedule` if it does not exist."""
+        """Delete a schedule. The messages that it has sent stay.
+
+        Raises `UnknownSchedule` if it does not exist, and `RequestError` while a connected worker declares it.
+        """
         await self._schedule_admin(self._session()).delete(name)
 
     async def _send_if(self, messages: list[Outgoing], if_last: Last, if_end: int | None) -> Receipt:

@@ -520,7 +520,10 @@ class Topic[T](TopicHandle[T]):
         return runner.call(self._schedule_admin(runner.session).run(name))
 
     def delete_schedule(self, name: str) -> None:
-        """Delete a schedule. The messages that it has sent stay. Raises `UnknownSchedule` if it does not exist."""
+        """Delete a schedule. The messages that it has sent stay.
+
+        Raises `UnknownSchedule` if it does not exist, and `RequestError` while a connected worker declares it.
+        """
         runner = self._runner()
         runner.call(self._schedule_admin(runner.session).delete(name))
 

@@ -61,6 +61,7 @@ _KINDS: Mapping[str, type[errors.LogMQError]] = {
     "INVALID_JOB_REQUEST": errors.InvalidJobRequest,
     "INVALID_SCHEDULE": errors.InvalidSchedule,
     "UNKNOWN_SCHEDULE": errors.UnknownSchedule,
+    "SCHEDULE_DECLARED": errors.ScheduleDeclared,
     "TOO_MANY_SCHEDULES": errors.TooManySchedules,
     "NOT_AUTHORIZED": errors.NotAuthorized,
     "NOT_AUTHENTICATED": errors.NotAuthenticated,

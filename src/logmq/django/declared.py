@@ -33,15 +33,13 @@ from logmq.django.messages import Call, encode
 from logmq.django.options import OTHER_TASKS, check_names
 from logmq.results.store import ResultStore
 from logmq.values.arguments import check_number, checked
-from logmq.wire.http.schedules import check_schedule_name
+from logmq.wire.http.schedules import PERIODIC_SCHEDULE_PREFIX, check_schedule_name
 
 if TYPE_CHECKING:
     from logmq.django.backend import TaskBackend
 
 _log = logger("logmq.django")
 
-_PREFIX = "PERIODIC:"
-"""Marks the schedules that come from the settings. No others are ever deleted."""
 _DECLARED = "declared"
 _LIMITED = b"limited queues"
 _DECLARED_WITH = b"declared with %s"
@@ -154,13 +152,13 @@ class Declarations(declared.Declarations):
             if self._is_foreign(name):
                 _warn_of_kept_schedules(topic)
             else:
-                self._note(set_schedules(topic, _PREFIX, wanted.get(name, []), _log))
+                self._note(set_schedules(topic, PERIODIC_SCHEDULE_PREFIX, wanted.get(name, []), _log))
 
 
 def _warn_of_kept_schedules(topic: logmq.Topic[bytes]) -> None:
     with suppress(logmq.NotAuthorized):
         for schedule in topic.schedules():
-            if schedule.name.startswith(_PREFIX):
+            if schedule.name.startswith(PERIODIC_SCHEDULE_PREFIX):
                 _log.warning(
                     "the schedule %(name)s of %(topic)s is kept, since it may be another project's; give each project"
                     " its own namespace, or if the schedule is yours, run: logmq schedule delete %(topic)s %(name)s",
@@ -190,7 +188,8 @@ def _parse_periodic(backend: TaskBackend, name: str, entry: Mapping[str, Any]) -
     del fields["id"]  # the broker gives each tick one
     value = json.dumps(fields, separators=(",", ":")).encode()
     headers = headers_of(task, call, backend._options.task_limits)
-    return task.queue_name, Schedule(check_schedule_name(f"{_PREFIX}{name}"), value, timing, priority, headers)
+    schedule_name = check_schedule_name(f"{PERIODIC_SCHEDULE_PREFIX}{name}")
+    return task.queue_name, Schedule(schedule_name, value, timing, priority, headers)
 
 
 def _check_limits(backend: TaskBackend, queue_name: str, entry: Mapping[str, Any]) -> None:

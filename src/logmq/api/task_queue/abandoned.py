@@ -25,7 +25,7 @@ from logmq.api.task_queue.applications import group_of, queue_prefix
 from logmq.api.task_queue.declared import declared_by_workers
 from logmq.api.task_queue.schedules import QueueDeclarations, QueueKeys
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import NotAuthorized, UnknownQueue, UnknownSchedule, UnknownTopic
+from logmq.errors import NotAuthorized, ScheduleDeclared, UnknownQueue, UnknownSchedule, UnknownTopic
 from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX
 from logmq.wire.http.tasks import DEFAULT_GROUP
 
@@ -102,7 +102,7 @@ class AbandonedSchedules(QueueDeclarations):
     def _apply_entries(self) -> None:
         existing = self._existing()
         for name in existing - declared_by_workers(self._topic, existing):
-            with suppress(UnknownSchedule):  # another worker was faster
+            with suppress(UnknownSchedule, ScheduleDeclared):  # another worker was faster, or has just connected
                 self._topic.delete_schedule(name)
                 self._logger.warning("deleted the schedule %s of %s, which no task uses", name, self._topic.name)
                 if name in self._moves:

@@ -31,7 +31,7 @@ from logmq.api.task_queue.applications import group_of, queue_of
 from logmq.api.task_queue.options import DEFAULT_ATTEMPTS
 from logmq.client.errors import ClientClosed, TimedOut
 from logmq.diagnostics.log_relay import Logger, logger
-from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownSchedule
+from logmq.errors import LogMQError, NotAuthorized, ScheduleDeclared, UnknownGroup, UnknownSchedule
 from logmq.wire.http.tasks import LIST_WORKERS, ApplicationQuery
 
 if TYPE_CHECKING:
@@ -315,7 +315,7 @@ def delete_other_schedules(topic: Topic[Any], prefix: str, wanted: Collection[st
     others = {one.name for one in topic.schedules() if one.name.startswith(prefix) and one.name not in wanted}
     kept = declared_by_workers(topic, others)
     for name in sorted(others - kept):
-        with suppress(UnknownSchedule):  # another worker was faster
+        with suppress(UnknownSchedule, ScheduleDeclared):  # another worker was faster, or has just connected
             topic.delete_schedule(name)
             log.warning("deleted the schedule %s, which is not in this worker's settings", name)
     return kept

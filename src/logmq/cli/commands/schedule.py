@@ -130,7 +130,10 @@ def run(topic: str, name: str, server: Address) -> None:
 @_existing_name
 @server_option
 def delete(topic: str, name: str, server: Address) -> None:
-    """Delete a schedule. The messages that it has sent stay."""
+    """Delete a schedule. The messages that it has sent stay.
+
+    The schedule of a task with `cron` or `every` cannot be deleted while a worker with that task is connected.
+    """
     call(server, DELETE_SCHEDULE(topic=topic, schedule=check_schedule_name(name)))
     click.echo(f"deleted schedule {name} of {topic}", err=True)
 

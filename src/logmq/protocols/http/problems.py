@@ -218,6 +218,7 @@ _TABLE: Mapping[type[errors.LogMQError], tuple[int, str]] = {
     errors.WrongJobState: (409, "WRONG_JOB_STATE"),
     errors.InvalidSchedule: (400, "INVALID_SCHEDULE"),
     errors.UnknownSchedule: (404, "UNKNOWN_SCHEDULE"),
+    errors.ScheduleDeclared: (409, "SCHEDULE_DECLARED"),
     errors.TooManySchedules: (409, "TOO_MANY_SCHEDULES"),
     errors.MessageTooLarge: (413, "MESSAGE_TOO_LARGE"),
     errors.InvalidTimestamp: (400, "INVALID_TIMESTAMP"),

@@ -255,7 +255,7 @@ API_ROUTES: Sequence[ApiRoute] = (
         rights=needs("write topic"), action="schedule.run", body_types=(), problems=(403, 404, 413, 429, 507),
         quota="produce"),
     ApiRoute(schedule_calls.DELETE_SCHEDULE, schedules.delete_schedule, "Delete a schedule", "Schedules",
-        rights=needs("write topic"), action="schedule.delete", status=204, problems=(404,)),
+        rights=needs("write topic"), action="schedule.delete", status=204, problems=(404, 409)),
     ApiRoute(access_calls.LIST_RULES, acls.list_rules, "List access rules", "Access", rights=needs("describe cluster"),
         reads_metadata=True),
     ApiRoute(access_calls.ADD_RULES, acls.add_rules, "Add access rules", "Access", rights=needs("alter cluster"),

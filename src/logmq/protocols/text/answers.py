@@ -44,6 +44,7 @@ CODES: Mapping[type[LogMQError], str] = {
     errors.InvalidSchedule: "BAD_REQUEST",  # no text command raises these four
     errors.RegistryError: "BAD_REQUEST",
     errors.UnknownSchedule: "BAD_REQUEST",
+    errors.ScheduleDeclared: "BAD_REQUEST",
     errors.TooManySchedules: "BAD_REQUEST",
     errors.InvalidJobHeader: "BAD_REQUEST",
     errors.InvalidJobId: "BAD_JOB_ID",

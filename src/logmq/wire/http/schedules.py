@@ -16,6 +16,8 @@ NAME_HEADER = "logmq-schedule"
 """The header in which the message of a tick names its schedule."""
 TASK_SCHEDULE_PREFIX = "task:"
 """The schedule in the decorator of a task has the name of the task after this prefix. Workers delete no others."""
+PERIODIC_SCHEDULE_PREFIX = "PERIODIC:"
+"""Marks the schedules that come from the option `PERIODIC` in Django's settings. Its workers delete no others."""
 _NAME = re.compile(r"[A-Za-z0-9._:-]{1,249}")
 
 

@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 from tests.integration.broker import run
 from tests.support.waiting import until
+from tests.unit.cli.logmq_command import logmq as command
 
 import logmq
 from logmq.api.task_queue.abandoned import find_abandoned
@@ -94,6 +95,26 @@ def test_a_worker_sets_its_missing_schedule_again(version):
         assert check(1) == {"default": ["task:nightly"]}
 
 
+def test_a_schedule_is_deleted_only_while_no_connected_worker_declares_it(version, logmq_own_broker, capsys):
+    log, operator = version(nightly="default"), version()
+    topic = operator.topic("tasks.queue.default")
+    delete = "schedule", "delete", topic.name, "task:nightly", "--server", logmq_own_broker.address
+    with running(log, "default"):
+        assert command(*delete) == 1
+        assert "remove `cron` or `every` from the task nightly" in capsys.readouterr().err
+        with pytest.raises(logmq.RequestError, match="a connected worker declares"):
+            topic.delete_schedule("task:nightly")
+
+        for name in "calendar:37", "task:removed":
+            topic.schedule(name, b"{}", every=HOUR_S)
+            topic.delete_schedule(name)
+        assert scheduled(log) == {"default": ["task:nightly"]}
+
+    until(lambda: not log.list_workers())
+    assert command(*delete) == 0
+    assert scheduled(log) == {}
+
+
 def test_a_queue_that_no_task_uses_is_drained_by_name(version):
     old = version(mail="old", nightly="old")
     start(old)
@@ -149,6 +170,7 @@ def test_two_applications_keep_their_schedules_of_the_same_name(version, caplog)
 
     with running(shop, "shop"):
         start(blog)
+    until(lambda: not shop.list_workers())
     shop.topic("tasks.queue.shop").delete_schedule("task:nightly")
     assert start(blog) == {"blog": ["task:nightly"]}
     assert caplog.text.count("logmq schedule delete tasks.queue.shop task:nightly") == 2

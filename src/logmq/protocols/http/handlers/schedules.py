@@ -7,6 +7,7 @@ from starlette.responses import Response
 from logmq.broker.schedules.messages import check_message, new_uuid_key
 from logmq.broker.schedules.table import Definition, Owner
 from logmq.broker.schedules.timing import timing_of
+from logmq.errors import ScheduleDeclared
 from logmq.model import Format, check_topic_name
 from logmq.protocols.http.access.sessions import access_of, session_of
 from logmq.protocols.http.context import context_of
@@ -16,7 +17,14 @@ from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.ingest import ClientOrigin, open_topic
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.http.producing import NewRecord
-from logmq.wire.http.schedules import NewSchedule, SchedulePage, SchedulesQuery, check_schedule_name
+from logmq.wire.http.schedules import (
+    PERIODIC_SCHEDULE_PREFIX,
+    TASK_SCHEDULE_PREFIX,
+    NewSchedule,
+    SchedulePage,
+    SchedulesQuery,
+    check_schedule_name,
+)
 
 _NEW_SCHEDULE = msgspec.json.Decoder(NewSchedule)
 
@@ -68,7 +76,27 @@ async def run_schedule(request: Request) -> Response:
 
 
 async def delete_schedule(request: Request) -> Response:
-    """Delete a schedule. The records that it has appended stay."""
+    """Delete a schedule. The records that it has appended stay. It is refused while a worker declares it."""
     topic, name = check_topic_name(request.path_params["topic"]), check_schedule_name(request.path_params["schedule"])
+    if (declaration := _declaration_of(name)) and await _is_declared(request, topic, name):
+        raise ScheduleDeclared(name, declaration)
     await context_of(request).broker.schedules.delete(topic, name)
     return Response(status_code=204)
+
+
+def _declaration_of(name: str) -> str | None:
+    """What declares a schedule with this name in an application's code. None if no worker sets such a schedule."""
+    if name.startswith(TASK_SCHEDULE_PREFIX):
+        return f"`cron` or `every` from the task {name.removeprefix(TASK_SCHEDULE_PREFIX)}"
+    if name.startswith(PERIODIC_SCHEDULE_PREFIX):
+        return f"the entry {name.removeprefix(PERIODIC_SCHEDULE_PREFIX)} from the option PERIODIC"
+    return None
+
+
+async def _is_declared(request: Request, topic: str, name: str) -> bool:
+    """Whether a connected worker of the topic's application has announced this schedule."""
+    group, _, queue = topic.partition(".queue.")
+    if not (group and queue):
+        return False
+    reports = await context_of(request).broker.queues.reports(group, lists_tasks=True)
+    return any((topic, name) in (worker.profile.schedules or ()) for report in reports for worker in report.workers)

@@ -60,9 +60,12 @@ def test_outcomes_are_reported(url: str, namespace: str, log: logmq.Client, pool
         }
         assert (groups["fail"].exception, groups["fail"].place.split()[-1]) == ("KeyError", "fail")
 
-        for offset in range(3):  # scripts get the same exit code before and after the report
-            job = [namespace, f"{namespace}.queue.celery", f"0-{offset}"]
-            assert command("group", "wait", *job, "--server", url.removeprefix("logmq://").partition("/")[0]) == 0
+        server = "--server", url.removeprefix("logmq://").partition("/")[0]
+        for offset, code in enumerate([0, 4, 0]):  # the third job was retried
+            assert command("group", "wait", namespace, f"{namespace}.queue.celery", f"0-{offset}", *server) == code
+        for task, arguments, code in ("nap", [0.2], 0), ("fail", [], 4), ("flaky", [], 0):  # before their reports
+            uuid = project.task(task).delay(*arguments).id
+            assert command("task", "wait", uuid, "--group", namespace, f"--timeout={WAIT_S}", *server) == code
 
 
 @pytest.mark.slow

@@ -13,7 +13,6 @@ from msgspec import Raw
 from msgspec.structs import asdict, replace
 
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs.merged_jobs import has_header
 from logmq.cli.jobs.prospects import SAMPLE_SIZE, JobRef, prospect_of, sample_of_queue, summed_up
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
@@ -37,7 +36,7 @@ from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
 from logmq.remote.calls import call
 from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
-from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
+from logmq.wire.celery_messages import arguments_in
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -71,6 +70,7 @@ _TRACEBACK = "\nTraceback (most recent call last):"
 # The exit codes with which `wait` tells what became of a job. They differ from those for the command's own failures.
 FAILED_CODE = 4
 CANCELLED_CODE = 5
+NOT_DONE_CODE = 6
 UNFINISHED_CODE = 124  # as for timeout(1)
 
 group_argument = argument("name", type=NameOf("group"), metavar="GROUP", help="The group's name.")
@@ -305,8 +305,8 @@ wait_timeout_option = click.option(
 def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address, output: OutputFormat) -> None:
     """Wait until a job has ended, and print its result.
 
-    The exit code is 4 if it has failed its last attempt, 5 if it was cancelled or has expired, 0 if it has ended in
-    any other way, and 124 if the time is over. The JSON format has the whole job.
+    The exit code is 4 if it has failed its last attempt, 5 if it was cancelled or has expired, and 124 if the time is
+    over. It is 0 if the job is done, was a duplicate, or has ended without a record. The JSON format has the whole job.
 
     \b
         logmq group wait tasks default 0-17 --timeout 1m
@@ -317,7 +317,7 @@ def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address
     answer = wait_for_end(server, name, topic, id, timeout_s)
     if answer is not None and output is OutputFormat.JSON:
         print_json(decode_answer(answer, dict))
-    print_end(server, name, topic, id, answer, timeout_s, output)
+    print_end(id, answer, timeout_s, output, needs_done=False)
 
 
 def wait_for_end(server: Address, group: str, topic: str, id: str, timeout_s: float) -> Raw | None:
@@ -327,10 +327,11 @@ def wait_for_end(server: Address, group: str, topic: str, id: str, timeout_s: fl
     return call(server, lambda link: wait_for_job(link, group, topic, id, timeout_s))
 
 
-def print_end(
-    server: Address, group: str, topic: str, id: str, answer: Raw | None, timeout_s: float, output: OutputFormat
-) -> None:
-    """Print what `wait_for_end` has returned, except as JSON. Raises: SystemExit if the job has no result."""
+def print_end(id: str, answer: Raw | None, timeout_s: float, output: OutputFormat, *, needs_done: bool) -> None:
+    """Print what `wait_for_end` has returned, except as JSON. Raises: SystemExit if the job has no result.
+
+    With `needs_done`, the exit code is 0 only for a job that is known to be done.
+    """
     if answer is None:
         click.echo(f"job {id} has not ended within {timeout_s:g} s: no worker has asked for it", err=True)
         raise SystemExit(UNFINISHED_CODE)
@@ -343,6 +344,8 @@ def print_end(
         _print_result(found.result)
     if found.outcome != "done":
         code, news = _ending_of(found, timeout_s)
+        if code == ExitCode.OK and needs_done and found.state != "done":
+            code = NOT_DONE_CODE
         click.echo(visible_text(f"job {found.id} {news}"), err=True)
         raise SystemExit(code)
 
@@ -352,8 +355,6 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     if job.state == "failed" and job.in_queue:
         return FAILED_CODE, f"has failed: {job.error or 'its error is not known'}"
     if job.ended is not None and job.ended.outcome == "failed":  # in a group without dead letters, or of Celery
-        if job.ended.started_ms is not None and has_header(job, CELERY_HEADER):  # the same code as before its report
-            return ExitCode.OK, f"was acknowledged, and its task has failed: {job.ended.error}"
         return FAILED_CODE, f"has failed: {job.ended.error}"
     if job.state == "cancelled" and job.in_queue:
         return UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: it was cancelled, but is still running"
@@ -367,10 +368,11 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     if job.ended is not None and job.ended.duplicate_of is not None:
         return ExitCode.OK, f"has no result: it was a duplicate of job {job.ended.duplicate_of}"
     if job.ended is not None and job.ended.outcome == "acknowledged":
-        return ExitCode.OK, "was acknowledged, and may still run or have failed; ask Celery's result backend"
+        return UNFINISHED_CODE, "was acknowledged, and may still run or have failed; ask Celery's result backend"
     if job.ended is not None and job.ended.outcome == "retried":
         reason = job.ended.error or "its task has asked for that"
-        return ExitCode.OK, f"was acknowledged, and is retried by Celery in a new job: {reason}"
+        code = NOT_DONE_CODE if job.uuid is None else UNFINISHED_CODE  # without a uuid, the new job cannot be found
+        return code, f"was acknowledged, and is retried by Celery in a new job: {reason}"
     return ExitCode.OK, f"is {job.state}, and has no result"
 
 

@@ -101,8 +101,11 @@ def wait(
 ) -> None:
     """Wait until a job has ended, and print its result.
 
-    For a unique job that was merged, it waits for the job that does the work. The exit codes are those of
-    `logmq group wait`.
+    For a unique job that was merged, it waits for the job that does the work. For a task of Celery, it waits until
+    the worker has reported the last run.
+
+    The exit code is 0 only if the job is done. It is 4 if the job has failed, 5 if it was cancelled or has expired, 6
+    if it was a duplicate or no record says how it has ended, and 124 if the time is over.
     """
     topic, id = locate_job(server, group, queue, uuid)
     wait_and_print(server, group, topic, id, timeout_ms, output)
@@ -122,4 +125,4 @@ def wait_and_print(
         topic, id = original.topic, original.job.id
     if answer is not None and output is OutputFormat.JSON:
         print_json(decode_answer(answer, dict))
-    group_queues.print_end(server, group, topic, id, answer, timeout_s, output)
+    group_queues.print_end(id, answer, timeout_s, output, needs_done=True)

@@ -127,7 +127,7 @@ def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(br
     first = broker.task(name="pay")(lambda: "paid").using(dedup_id="event").enqueue()
     skipped = broker.task(name="index", unique=True)(lambda: "indexed").using(dedup_id="event").enqueue()
     broker.work(timeout=0)
-    assert f"has no result: it was a duplicate of job {first.uuid}" in output_of("task", "wait", skipped.uuid)
+    assert f"has no result: it was a duplicate of job {first.uuid}" in output_of("task", "wait", skipped.uuid, code=6)
 
 
 @pytest.mark.parametrize(

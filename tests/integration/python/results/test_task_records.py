@@ -243,7 +243,7 @@ def test_a_wait_in_the_shell_says_why_a_job_has_no_result(broker, capsys):
     """A Celery task that has raised an exception must not read like one that has succeeded."""
     task = broker.task(report).using(dedup_id="once")
     first, second = task.enqueue("Ada"), task.enqueue("Ada")
-    assert command("task", "wait", second.uuid, "--server", broker.address) == 0
+    assert command("task", "wait", second.uuid, "--server", broker.address) == 6
     assert f"a duplicate of job {first.uuid}" in capsys.readouterr().err
 
     uuid = str(uuid4())
@@ -251,8 +251,14 @@ def test_a_wait_in_the_shell_says_why_a_job_has_no_result(broker, capsys):
     topic.send(b"[]", headers={"celery": json.dumps({"headers": {"task": "add", "id": uuid}})})
     broker.queue("celery", topic.name).configure(keep_records=True)
     topic.work(lambda _: None, "celery", timeout=0)
-    assert command("task", "wait", uuid, "--group=celery", "--server", broker.address) == 0
+    assert command("task", "wait", uuid, "--group=celery", "--timeout=0", "--server", broker.address) == 124
     assert "ask Celery's result backend" in capsys.readouterr().err
+
+
+def test_a_wait_in_the_shell_succeeds_for_a_job_that_keeps_no_result(broker):
+    job = broker.task(report, keep_result=False).enqueue("Ada")
+    broker.work(timeout=0)
+    assert command("task", "wait", job.uuid, "--server", broker.address) == 0
 
 
 def test_a_schedule_is_run_now(broker):

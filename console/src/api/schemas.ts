@@ -712,6 +712,12 @@ export interface components {
             schedules: {
                 [key: string]: string[];
             } | null;
+            task_queues?: {
+                [key: string]: string;
+            };
+            task_limits?: {
+                [key: string]: string;
+            };
         };
         FoundJobs: {
             jobs: components["schemas"]["FoundJob"][];

@@ -462,10 +462,13 @@ class AsyncLog:
         """Give each key of a `Limit` other numbers, at once and also for the jobs that are already waiting.
 
         The call replaces an earlier override, and without any number it clears the override. Where a number is left
-        out, each job keeps its own. For `max_per_key` and `rate_per_key`, `name` is that of the task. The broker does
-        not check that any task uses the name. `group` is as in `list_tasks`.
+        out, each job keeps its own. For `max_per_key` and `rate_per_key`, `name` is that of the task. No task needs to
+        use the limit yet. `group` is as in `list_tasks`.
+
+        Raises `ValueError` for a name that no `Limit` can have, unless it is that of a task.
         """
-        await task_admin(self, self._session().admin, group, None).override(name, max_in_progress, rate)
+        own = self._tasks.by_name
+        await task_admin(self, self._session().admin, group, None).override(name, max_in_progress, rate, own)
 
     async def resume_key(self, key: str, *, group: str | None = None) -> bool:
         """End the pause that a job has given its key with `Snooze(whole_key=True)`. Returns whether there was a pause.

@@ -11,7 +11,13 @@ from django.tasks.exceptions import InvalidTaskBackend
 from django.utils.module_loading import import_string
 
 from logmq.api.task_queue.command import flag_name, work_arguments
-from logmq.api.task_queue.worker import Work, listing_schedules, listing_single_attempts, task_work_options
+from logmq.api.task_queue.worker import (
+    Work,
+    listing_limits,
+    listing_schedules,
+    listing_single_attempts,
+    task_work_options,
+)
 from logmq.api.worker.contexts import Lifespan
 from logmq.api.worker.shared_loop.loops import LoopOptions
 from logmq.django.attempt import CLEAN_UP_S, TaskRunner, rules_of
@@ -71,6 +77,7 @@ def plan_backend_work(backend: TaskBackend, queues: list[str], flags: dict[str, 
         options = options._replace(rules_of=partial(rules_of, limits), fewest_attempts=min(limits.values()))
         single_attempt = [task for task, count in limits.items() if count == 1]
         options = listing_single_attempts(options, None if OTHER_TASKS in single_attempt else single_attempt)
+    options = listing_limits(options, {task: limit.name for task, limit in backend._options.task_limits.items()})
     options = listing_schedules(options, Declarations(backend).schedules)
     return Work(runner.run, options, application=_Project(backend, queue_names))
 

@@ -1,6 +1,6 @@
 """Compares names that a user has typed with those that the broker lists for this user."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from logmq.client.address import Address
@@ -10,6 +10,7 @@ from logmq.remote import admin
 from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.values.similar_names import did_you_mean
+from logmq.wire.http.access import LIST_USERS
 from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP
 from logmq.wire.http.tasks import LIST_TASKS, ApplicationQuery, queue_name
 
@@ -25,9 +26,14 @@ def corrections(server: Address, typed: Sequence[tuple[str, str]]) -> list[str]:
     lines = []
     for kind, name in dict.fromkeys(typed):
         with suppress(LogMQError, OSError):
-            if question := did_you_mean(name, _known_names(server, kind, group, topic)):
-                lines.append(visible_line(f"found no {kind} {name}; {question}"))
+            lines += corrections_among(_known_names(server, kind, group, topic), kind, name)
     return lines
+
+
+def corrections_among(known: Collection[str], kind: str, name: str) -> list[str]:
+    """A line that says which of the `known` names was probably meant. There is none unless `name` seems misspelled."""
+    question = did_you_mean(name, known)
+    return [] if question is None else [visible_line(f"found no {kind} {name}; {question}")]
 
 
 def _known_names(server: Address, kind: str, group: str | None, topic: str | None) -> set[str]:
@@ -38,6 +44,8 @@ def _known_names(server: Address, kind: str, group: str | None, topic: str | Non
         return {one["name"] for one in admin.list_topics(server, internal=False)} | _queue_names(server, group)
     if kind == "queue":
         return _queue_names(server, group)
+    if kind == "user":
+        return {one.user for one in call(server, LIST_USERS()).users}
     if kind == "schedule":
         return {one.name for one in call(server, lambda link: listed_schedules(link, topic))}
 

@@ -110,6 +110,10 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
     """The topics and names of the schedules that a worker for tasks declares; None if it does not list them."""
     single_attempt_tasks: Annotated[frozenset[str], Meta(max_length=WORKER_TASKS_MAX)] | None = NO_TASKS
     """The tasks whose jobs must not run twice; None if that may hold for any task."""
+    task_queues: Annotated[tuple[tuple[_Name, _Name], ...], Meta(max_length=WORKER_TASKS_MAX)] | None = None
+    """Each of the `tasks` that declares a queue other than `default`, with that queue; None if it does not say."""
+    task_limits: Annotated[tuple[tuple[_Name, _Name], ...], Meta(max_length=WORKER_TASKS_MAX)] | None = None
+    """Each task that declares a limit, with the name of that limit; None if it does not say."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""

@@ -37,7 +37,7 @@ def log(running: tuple[Broker, Path], monkeypatch: pytest.MonkeyPatch, tmp_path:
 
 @pytest.fixture
 def name() -> str:
-    return f"t{uuid4().hex[:8]}"
+    return f"t{uuid4().hex[:16]}"
 
 
 def work(name: str, script: str, *options: str) -> int:

@@ -1,4 +1,4 @@
-"""`logmq group seek` by time, on a real broker."""
+"""`logmq group seek` by time, on a real broker. New groups need `--force`, since other tests leave similar names."""
 
 import time
 from collections.abc import Iterator
@@ -63,7 +63,7 @@ def test_seek_finds_a_time_in_every_partition(
     http: httpx2.Client, logmq_topic: str, yesterday: str, position: str, expected: list[int]
 ) -> None:
     """The group need not exist. A time without a zone is local."""
-    assert logmq("group", "seek", logmq_topic, logmq_topic, "--", position.format(yesterday)) == 0
+    assert logmq("group", "seek", logmq_topic, logmq_topic, "--force", "--", position.format(yesterday)) == 0
     assert offsets(http, logmq_topic) == expected
 
 
@@ -72,7 +72,7 @@ def test_seek_replays_a_queue_and_says_how_it_read_the_time(
 ) -> None:
     queue = f"/groups/{logmq_topic}/queues/{logmq_topic}"
     http.put(queue).raise_for_status()
-    assert logmq("group", "seek", logmq_topic, logmq_topic, "latest") == 0
+    assert logmq("group", "seek", logmq_topic, logmq_topic, "latest", "--force") == 0
     assert logmq("group", "seek", logmq_topic, logmq_topic, "yesterday 14:00") == 0
 
     assert f"seeking to {yesterday} 14:00:00 JST ({yesterday}T05:00:00Z)" in capsys.readouterr().err
@@ -83,7 +83,7 @@ def test_seek_replays_a_queue_and_says_how_it_read_the_time(
 @pytest.mark.usefixtures("yesterday")
 def test_seek_refuses_a_time_in_the_future(http: httpx2.Client, logmq_topic: str) -> None:
     """It would skip every message."""
-    assert logmq("group", "seek", logmq_topic, logmq_topic, "earliest") == 0
+    assert logmq("group", "seek", logmq_topic, logmq_topic, "earliest", "--force") == 0
     assert logmq("group", "seek", logmq_topic, logmq_topic, (datetime.now(UTC) + timedelta(hours=1)).isoformat()) == 2
     assert offsets(http, logmq_topic) == [0, 0]
 
@@ -128,7 +128,7 @@ def test_repeating_the_move_to_a_handler_runs_no_event_again(
         topic = mq.topic(logmq_topic, int)
         for number in range(5):
             topic.send(number, key=str(number))
-        assert logmq("group", "seek", old, logmq_topic, "2") == 0
+        assert logmq("group", "seek", old, logmq_topic, "2", "--force") == 0
         if first_call == "interrupted":
             prepare_for_handlers(parse_address(logmq_broker.address), new, logmq_topic)
         assert logmq(*move) == 0
@@ -149,7 +149,7 @@ def test_repeating_the_move_to_a_handler_runs_no_event_again(
 
 def test_a_group_of_consumers_is_not_changed_for_handlers(http, logmq_topic, capsys) -> None:
     group = f"{logmq_topic}-loop"
-    assert logmq("group", "seek", group, logmq_topic, "earliest") == 0
+    assert logmq("group", "seek", group, logmq_topic, "earliest", "--force") == 0
     assert logmq("group", "seek", group, logmq_topic, "earliest", "--handler") == 2
     assert "choose another name, or delete the group" in capsys.readouterr().err
     assert all(one["source"] == "default" for one in http.get(f"/groups/{group}/settings").json()["settings"])

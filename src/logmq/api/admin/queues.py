@@ -22,7 +22,7 @@ from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
 from logmq.client.errors import ServerError, TimedOut
 from logmq.client.listings import listed_jobs, listed_queues
-from logmq.config.groups import DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_SETTINGS, for_queue, limit_name
+from logmq.config.groups import DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_SETTINGS, for_queue, is_task_queue, limit_name
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
     InvalidJobId,
@@ -64,7 +64,7 @@ from logmq.wire.http.queues import (
     QueueAnswer,
     skipped_warning,
 )
-from logmq.wire.http.tasks import short_name_problem
+from logmq.wire.http.tasks import DEFAULT_GROUP
 from logmq.wire.job_state import CountedState, DroppedState, RetriedState
 from logmq.wire.jobs import JobId, JobReport
 
@@ -426,10 +426,17 @@ class QueueAdmin:
     async def set_limits(self, rate_limit: float | None, max_in_progress: int | None) -> None:
         """Replace this queue's own limits."""
         limits = [_encoded("rate_limit", rate_limit), _encoded("max_in_progress", max_in_progress)]
-        problem = short_name_problem(self._group, self._topic)
-        if problem and (rate_limit or max_in_progress) and self._topic not in await self._admin.topics():
-            raise ValueError(problem)
+        if (rate_limit or max_in_progress) and not is_task_queue(self._group, self._topic):
+            await self._refuse_short_name()
         await self._alter({limit_name(name, self._topic): value for name, value in limits})
+
+    async def _refuse_short_name(self) -> None:
+        """Refuse a limit for a missing topic whose name stands for a queue of tasks. Raises: ValueError."""
+        topics = await self._admin.topics()
+        task_topic = f"{self._group}.queue.{self._topic}"
+        if self._topic not in topics and (self._group == DEFAULT_GROUP or task_topic in topics):
+            problem = f"the limit would have no effect, since there is no topic {self._topic}"
+            raise ValueError(f"{problem}; for the queue {self._topic} of your tasks, set it for {task_topic}")
 
     async def forbid_skipping(self) -> None:
         """Turn `NEVER_SKIP` on for this queue. Without the right to do so, check that an operator has."""

@@ -1,6 +1,6 @@
 """An operator's questions about all queues of an application, through the broker's HTTP API."""
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from functools import partial
@@ -20,8 +20,9 @@ from logmq.api.failure_reports import FailureGroup
 from logmq.api.job_reports import FoundJob, LimitOverride, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
 from logmq.diagnostics.log_relay import logger
-from logmq.errors import InvalidJobId, UnknownGroup
+from logmq.errors import InvalidJobId, NotAuthorized, UnknownGroup
 from logmq.limits import JOB_SEARCH_PAGE_MAX
+from logmq.records.job_headers import LIMIT_NAME_RULE, is_limit_name
 from logmq.records.job_keys import read_key
 from logmq.values.arguments import check_count, checked
 from logmq.wire.http import tasks as calls
@@ -141,8 +142,10 @@ class TaskAdmin:
         found = await self._call("list the overrides of limits", LIST_OVERRIDES(group=self._group))
         return [LimitOverride(one.limit, one.max_in_progress, one.rate) for one in found.overrides]
 
-    async def override(self, limit: str, max_in_progress: int | None, rate: float | None) -> None:
-        """Replace the override of a limit. Without any number, clear the override."""
+    async def override(
+        self, limit: str, max_in_progress: int | None, rate: float | None, own_tasks: Collection[str]
+    ) -> None:
+        """Replace the override of a limit, or without any number clear it. `own_tasks` are those of the client."""
         if not checked(limit, str, "limit"):
             raise ValueError("limit must be the name of a limit or of a task")
         if max_in_progress is None and rate is None:
@@ -152,7 +155,19 @@ class TaskAdmin:
             None if max_in_progress is None else checked_places(max_in_progress, "max_in_progress"),
             None if rate is None else checked_rate(rate, "rate"),
         )
+        if limit not in own_tasks:
+            await self._check_limit_name(limit)
         await self._call(f"override the limit {limit}", OVERRIDE_LIMIT(numbers, group=self._group, limit=limit))
+
+    async def _check_limit_name(self, name: str) -> None:
+        """Refuse a name that no `Limit` can have, unless it may be that of a task. Raises: ValueError."""
+        is_path_of_function = all(part.isidentifier() for part in name.split("."))
+        if is_limit_name(name) or is_path_of_function:
+            return
+        with suppress(NotAuthorized):  # then the tasks are not known
+            if all(task.name != name for task in await self.tasks()):
+                problem = f"{self._group} has no task {name!r}"
+                raise ValueError(f"{problem}, and the name of a limit must be {LIMIT_NAME_RULE}")
 
     async def resume_key(self, key: str) -> bool:
         """End the pause of the key with this hash, and return whether it was paused."""

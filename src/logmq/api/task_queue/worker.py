@@ -163,6 +163,8 @@ def _work_on_tasks(
     runner = TaskRunner(tasks, handlers, options.plan.profile.instance, load_tasks)
     if tasks and all(handler.group != registry.group for handler in handlers):
         options = _listing_tasks(options, tasks)
+        options = _listing_queues(options, tasks.values())
+    options = listing_limits(options, {name: limit for name, task in tasks.items() if (limit := _limit_of(task))})
     options = _announcing_secrets(options, tasks.values())
     single_attempt = [name for name, task in tasks.items() if task.options.rules.attempts_max == 1]
     options = listing_single_attempts(options, single_attempt)
@@ -187,6 +189,29 @@ def _listing_tasks(options: WorkOptions, names: Iterable[str]) -> WorkOptions:
     """The options of a worker that is sent only the jobs of these tasks, unless they are too many to list."""
     profile = replace(options.plan.profile, tasks=_listed(names))
     return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def _listing_queues(options: WorkOptions, tasks: Iterable[TaskDefinition]) -> WorkOptions:
+    """The options of a worker that tells the broker which queues these tasks declare, for `logmq task enqueue`."""
+    queues = [(task.name[:TASK_NAME_LENGTH_MAX], queue_of(task.options.topic)) for task in tasks]
+    others = [(task, queue) for task, queue in queues if queue != "default"]
+    profile = replace(options.plan.profile, task_queues=_listed_pairs(others))
+    return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def listing_limits(options: WorkOptions, limits: Mapping[str, str]) -> WorkOptions:
+    """The options of a worker that announces the names of these limits, by task, for `logmq task limit`."""
+    pairs = [(task[:TASK_NAME_LENGTH_MAX], limit[:TASK_NAME_LENGTH_MAX]) for task, limit in limits.items()]
+    profile = replace(options.plan.profile, task_limits=_listed_pairs(pairs))
+    return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def _limit_of(task: TaskDefinition) -> str | None:
+    """The name of the limit that a task declares. A limit from `max_per_key` or `rate_per_key` has the task's name."""
+    conditions = task.options.conditions
+    if conditions.limit:
+        return conditions.limit.name
+    return task.name if conditions.has_short_limit else None
 
 
 def listing_single_attempts(options: WorkOptions, names: Iterable[str] | None) -> WorkOptions:
@@ -214,12 +239,16 @@ def listing_schedules(options: WorkOptions, schedules: Sequence[tuple[str, str]]
 
     If it cannot list them, the others keep all schedules of its queues.
     """
-    names = list(chain.from_iterable(schedules))
-    is_too_long = any(len(name) > TASK_NAME_LENGTH_MAX for name in names)
-    if is_too_long or len(schedules) > WORKER_TASKS_MAX or len("".join(names).encode()) > WORKER_TASKS_SIZE_MAX:
-        return options
-    profile = replace(options.plan.profile, schedules=tuple(schedules))
+    profile = replace(options.plan.profile, schedules=_listed_pairs(schedules))
     return options._replace(plan=options.plan._replace(profile=profile))
+
+
+def _listed_pairs(pairs: Sequence[tuple[str, str]]) -> tuple[tuple[str, str], ...] | None:
+    """Pairs of names as a worker's profile has them; None if they are too many or too long."""
+    names = list(chain.from_iterable(pairs))
+    is_too_long = any(len(name) > TASK_NAME_LENGTH_MAX for name in names)
+    is_too_large = len(pairs) > WORKER_TASKS_MAX or len("".join(names).encode()) > WORKER_TASKS_SIZE_MAX
+    return None if is_too_long or is_too_large else tuple(pairs)
 
 
 def _chosen_handlers(handlers: list[EventHandler], groups: Iterable[str]) -> list[EventHandler]:

@@ -132,7 +132,7 @@ class WorkOptions(NamedTuple):
         first = self.plan._replace(lets_jobs_wait=True)
         # Only the first group can have tasks.
         profile = replace(first.profile, tasks=None, secret_parameters=frozenset(), single_attempt_tasks=frozenset())
-        other = first._replace(profile=profile)
+        other = first._replace(profile=replace(profile, task_queues=None, task_limits=None))
         others = [other._replace(group=group, topics=topics) for group, topics in self.other_groups]
         return list(map(self._with_handlers, [first, *others]))
 

@@ -5,10 +5,12 @@ import click
 from logmq.cli.app import CommandGroup
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import OutputFormat, argument, format_option, stacked
+from logmq.cli.options.typed_names import force_option, refuse_typos
 from logmq.cli.output.terminal import print_list
 from logmq.client.address import Address
 from logmq.remote.calls import TextClient
-from logmq.wire.acl import WILDCARD, Permission, Rule, parse_operation, parse_resource, word_of
+from logmq.remote.known_names import corrections
+from logmq.wire.acl import WILDCARD, Pattern, Permission, ResourceType, Rule, parse_operation, parse_resource, word_of
 from logmq.wire.principals import Principal
 
 
@@ -31,6 +33,8 @@ def list_rules(user: str | None, server: Address, output: OutputFormat) -> None:
     ]
     headers = ["PERMISSION", "USER", "OPERATION", "RESOURCE", "HOST"]
     if_empty = "there are no access rules: only superusers have access; add one with: logmq acl add"
+    if principal is not None:
+        if_empty = f"no access rule names {principal}"
     print_list(output, list(map(_json_of, rules)), headers, rows, if_empty)
 
 
@@ -50,9 +54,15 @@ _rule_options = stacked(_user, _operations, _resource, _deny, _host, server_opti
 
 @acl.command()
 @_rule_options
-def add(user: str, operations: str, resource: str, deny: bool, host: str, server: Address) -> None:
-    """Add access rules, one for each operation. They take effect at once."""
+@force_option
+def add(user: str, operations: str, resource: str, deny: bool, host: str, force: bool, server: Address) -> None:
+    """Add access rules, one for each operation. They take effect at once.
+
+    The user, the topic or the group need not exist yet. But an unknown name is refused if it resembles one that exists.
+    """
     rules = _rules(user, operations, resource, deny, host)
+    if not force:
+        refuse_typos(corrections(server, _names_in(rules[0])))
     with TextClient(server) as client:
         for rule in rules:
             if client.add_acl(rule):
@@ -80,6 +90,14 @@ def _rules(user: str, operations: str, resource: str, deny: bool, host: str) -> 
         Rule(permission, Principal.parse(user), parse_operation(word), kind, name, pattern, host)
         for word in operations.split(",")
     ]
+
+
+def _names_in(rule: Rule) -> list[tuple[str, str]]:
+    """The user and the topic or group that a rule names in full, each with its kind."""
+    names = [("user", rule.principal.name)]
+    if rule.pattern is Pattern.LITERAL and rule.type in {ResourceType.TOPIC, ResourceType.GROUP}:
+        names.append((word_of(rule.type), rule.name))
+    return [(kind, name) for kind, name in names if name != WILDCARD]
 
 
 def _json_of(rule: Rule) -> dict[str, str]:

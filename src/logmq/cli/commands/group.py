@@ -12,7 +12,7 @@ import msgspec
 
 from logmq.cli.app import CommandGroup
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs import busy_keys, group_positions, group_queues
+from logmq.cli.jobs import busy_keys, group_positions, group_queues, group_settings
 from logmq.cli.jobs.group_queues import group_argument
 from logmq.cli.options.broker import Target, TopicName, server_option, target_argument
 from logmq.cli.options.parameters import (
@@ -25,7 +25,7 @@ from logmq.cli.options.parameters import (
     show_time,
     yes_option,
 )
-from logmq.cli.options.typed_names import NameOf, suggest_before_creating
+from logmq.cli.options.typed_names import NameOf, force_option, refuse_typos
 from logmq.cli.output.details import count_cell, end_header, print_transactions
 from logmq.cli.output.terminal import Cell, print_json, print_table
 from logmq.client.address import Address
@@ -33,6 +33,7 @@ from logmq.client.records import offsets_at
 from logmq.client.requests import check_group
 from logmq.remote import admin
 from logmq.remote.calls import call
+from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
 from logmq.wire.http.decoding import decode_answer
 from logmq.wire.http.queues import DELETE_QUEUE, QueueAnswer
@@ -109,7 +110,7 @@ def _print_queues(document: dict[str, Any]) -> None:
         _print_members(document["readers"])
 
 
-for command in (*group_queues.COMMANDS, busy_keys.keys):
+for command in (*group_queues.COMMANDS, group_settings.settings, busy_keys.keys):
     group.add_command(command)
 
 
@@ -132,9 +133,10 @@ for command in (*group_queues.COMMANDS, busy_keys.keys):
 @click.option(
     "is_handler", "--handler", is_flag=True, help="The group is for handlers, so create its queue if necessary."
 )
+@force_option
 @server_option
 def seek(
-    name: str, target: Target, position: str | None, source: str | None, is_handler: bool, server: Address
+    name: str, target: Target, position: str | None, source: str | None, is_handler: bool, force: bool, server: Address
 ) -> None:
     """Set a group's committed offsets.
 
@@ -157,8 +159,8 @@ def seek(
             "Missing argument 'POSITION'." if source is None else "pass POSITION or --from-group, not both"
         )
     check_group(name)
-    if source is None:
-        suggest_before_creating()
+    if source is None and not force:  # with --from-group, the group is usually new, and named after the other
+        refuse_typos(corrections(server, [("group", name)]))
     if position is not None and position.startswith("@"):
         _announce_time(int(position[1:]))
     described = admin.describe_partitions(server, target.topic)

@@ -1,4 +1,4 @@
-"""The parts of `logmq group` that are about queues: their counts and jobs, their controls and their settings."""
+"""The parts of `logmq group` that are about queues: their counts, their jobs and their controls."""
 
 import json
 import shlex
@@ -17,7 +17,6 @@ from logmq.cli.jobs.prospects import SAMPLE_SIZE, JobRef, prospect_of, sample_of
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
     CountParameter,
-    NameAndValue,
     OutputFormat,
     Quantity,
     argument,
@@ -32,13 +31,11 @@ from logmq.cli.output.terminal import Cell, print_json, print_table, text_of, vi
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs
-from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
+from logmq.errors import NotAuthorized, UnknownGroup
 from logmq.remote.calls import call
-from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
 from logmq.wire.celery_messages import arguments_in
 from logmq.wire.http.decoding import decode_answer
-from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
     CANCEL_JOBS,
     DESCRIBE_JOB,
@@ -55,8 +52,6 @@ from logmq.wire.http.queues import (
     skipped_warning,
 )
 from logmq.wire.http.records import RecordAnswer, bytes_of
-from logmq.wire.http.tasks import short_name_problem
-from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import COUNTED_STATES, CountedState, DroppedState, RetriedState, StalledTask, run_count
 from logmq.wire.unset_marks import hide_marks
@@ -578,60 +573,4 @@ def resume(name: str, topic: str, server: Address) -> None:
     click.echo(f"resumed the queue of group {name} for {topic}", err=True)
 
 
-# -- settings ----------------------------------------------------------------------------------------------------------
-
-
-@click.command()
-@group_argument
-@click.option(
-    "changes",
-    "--set",
-    "-s",
-    type=NameAndValue("queue.backoff.ms=5s"),
-    multiple=True,
-    help="Change a setting; can be repeated.",
-)
-@click.option("resets", "--reset", "-r", metavar="NAME", multiple=True, help="Reset a setting to its default.")
-@server_option
-@format_option
-def settings(
-    name: str, changes: tuple[tuple[str, str], ...], resets: tuple[str, ...], server: Address, output: OutputFormat
-) -> None:
-    """Show or change a group's settings.
-
-    Changes apply at once, and can be made before the group exists.
-    """
-    changed: dict[str, str | None] = dict(changes)
-    if both := sorted(changed.keys() & resets):
-        raise click.UsageError(f"{both[0]} cannot be both set and reset")
-    changed |= dict.fromkeys(resets)
-    suggest_before_creating()
-    for topic in {setting.partition(":")[2] for setting, _ in changes if ":" in setting}:
-        _check_topic(server, name, topic)
-
-    if changed:
-        request = ALTER_GROUP_SETTINGS(GroupSettingsChange({**changed}), group=name)
-    else:
-        request = LIST_GROUP_SETTINGS(group=name)
-    if output is OutputFormat.JSON:
-        print_json(call(server, request.with_answer(dict))["settings"])
-    else:
-        found = call(server, request).settings
-        rows = [[one.name, one.value, one.source] for one in found if one.name in changed or not changed]
-        print_table(["SETTING", "VALUE", "SOURCE"], rows)
-
-
-def _check_topic(server: Address, group: str, topic: str) -> None:
-    """Say which topic may be meant, if a limit's topic does not exist. Raises: UsageError, for a short name."""
-    try:
-        call(server, DESCRIBE_TOPIC(topic=topic))
-    except UnknownTopic:
-        if problem := short_name_problem(group, topic):
-            raise click.UsageError(problem) from None
-        for line in corrections(server, [("topic", topic)]):
-            click.echo(line, err=True)
-    except LogMQError:
-        pass  # the setting is made, even if this user may not describe the topic
-
-
-COMMANDS = (jobs, job, wait, retry, cancel, pause, resume, settings)
+COMMANDS = (jobs, job, wait, retry, cancel, pause, resume)

@@ -18,7 +18,7 @@ from logmq.remote.calls import call
 from logmq.values.escaping import visible_line
 from logmq.wire.http.outboxes import LIST_OUTBOXES, OutboxLine
 from logmq.wire.http.queues import FIND_JOB, QueueLine
-from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, ApplicationQuery, queue_name
+from logmq.wire.http.tasks import DEFAULT_GROUP, LIST_TASKS, LIST_WORKERS, ApplicationQuery, WorkerLine, queue_name
 from logmq.wire.job_records import as_uuid
 
 _NAMED_MAX = 20
@@ -62,7 +62,7 @@ def require_intended_application(server: Address, group: str, task: str) -> None
 
     Raises: UsageError: the default application has no queue, and another has the task or is the only one.
     """
-    if click.get_current_context().get_parameter_source("group") is not ParameterSource.DEFAULT:
+    if _is_application_named():
         return
     existing = {one.group for one in _task_queues(server)}
     if group in existing:
@@ -76,6 +76,15 @@ def require_intended_application(server: Address, group: str, task: str) -> None
         raise click.UsageError(visible_line(f"{problem}; pass {advice}, or create it with --application {group}"))
 
 
+def may_mean_another_application(server: Address, group: str) -> bool:
+    """Whether the user has named no application, although the broker has one other than the default."""
+    return not _is_application_named() and any(one.group != group for one in _task_queues(server))
+
+
+def _is_application_named() -> bool:
+    return click.get_current_context().get_parameter_source("group") is not ParameterSource.DEFAULT
+
+
 def queues_of_task(server: Address, group: str, task: str) -> list[str]:
     """The names of the queues in which an application lists a task; none if its tasks cannot be listed."""
     with suppress(LogMQError):
@@ -84,6 +93,13 @@ def queues_of_task(server: Address, group: str, task: str) -> list[str]:
         if queues:  # the group may also work on other topics, to which no task can be sent
             own = {queue_name(group, one.topic) for one in _task_queues(server) if one.group == group}
             return sorted(queues & own)
+    return []
+
+
+def workers_of(server: Address, group: str) -> list[WorkerLine]:
+    """The connected workers of an application; none if they cannot be listed."""
+    with suppress(LogMQError):
+        return call(server, LIST_WORKERS(ApplicationQuery(group))).workers
     return []
 
 

@@ -8,10 +8,11 @@ from typing import Any, NamedTuple
 import click
 from msgspec.structs import replace
 
+from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs, state_choice
 from logmq.cli.jobs.prospects import JobRef, sample_of_search
-from logmq.cli.jobs.task_applications import application_option, suggest_or_name_others
+from logmq.cli.jobs.task_applications import application_option, name_others, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
     filter_fields,
@@ -24,7 +25,7 @@ from logmq.cli.jobs.task_selection import (
 )
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import Position, argument, ask_to_delete, confirm_or_exit, stacked, yes_option
-from logmq.cli.options.typed_names import NameOf
+from logmq.cli.options.typed_names import NameOf, suggest_names
 from logmq.cli.output.details import local_time
 from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
@@ -98,7 +99,7 @@ def retry(server: Address, yes: bool, fresh: bool, out_of_order: bool, **options
     count = changed.job_count
     group_queues.report_retry(server, change.group, count, changed.sample, skipped_count=changed.skipped_count)
     if not count and not changed.skipped_count:
-        suggest_or_name_others(server, change.group)
+        _explain_no_match(server, change.group)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
         task_failures.advise_on_unstarted(query, call(server, calls.LIST_FAILURES(query)))
@@ -126,7 +127,14 @@ def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
 
     click.echo(f"{counted_jobs(changed.job_count)} cancelled", err=True)
     if not changed.job_count:
-        suggest_or_name_others(server, change.group)
+        _explain_no_match(server, change.group)
+
+
+def _explain_no_match(server: Address, group: str) -> None:
+    """Say where the jobs may be that a change has not found. Raises: SystemExit, if a name seems misspelled."""
+    if suggest_names():
+        raise SystemExit(ExitCode.REFUSED)
+    name_others(server, group)
 
 
 def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> _Changed | None:

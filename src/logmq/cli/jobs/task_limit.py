@@ -1,37 +1,32 @@
 """`logmq task limit`, which overrides the numbers of a limit, and lists the overrides."""
 
-from contextlib import suppress
-
 import click
 from msgspec.structs import asdict
 
 from logmq.api.arguments.limits import checked_rate
-from logmq.cli.jobs.task_applications import application_option, queues_of_task
+from logmq.cli.jobs.limit_names import known_limits
+from logmq.cli.jobs.task_applications import application_option, may_mean_another_application, queues_of_task
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import CountParameter, OutputFormat, argument, format_option
+from logmq.cli.options.typed_names import force_option, refuse_typos
 from logmq.cli.output.terminal import Cell, print_list
 from logmq.client.address import Address
-from logmq.errors import LogMQError
 from logmq.limits import JOBS_PER_KEY_MAX
 from logmq.records.job_headers import LIMIT_NAME_RULE, is_limit_name
 from logmq.remote.calls import call
+from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
 from logmq.wire.http.queues import (
     CLEAR_OVERRIDE,
-    LIST_KEYS,
     LIST_OVERRIDES,
     LIST_QUEUES_OF_GROUP,
     OVERRIDE_LIMIT,
-    KeysQuery,
     LimitNumbersBody,
     OverrideLine,
-    QueueAnswer,
 )
 
 _HEADERS = ("LIMIT", "MAX IN PROGRESS", "RATE")
 _PLACES = CountParameter(min=1, max=JOBS_PER_KEY_MAX)
-_KEYS_EXAMINED = KeysQuery(100)
-"""The busiest keys of each queue, among which the name of a limit is looked for."""
 
 
 @click.command()
@@ -39,6 +34,7 @@ _KEYS_EXAMINED = KeysQuery(100)
 @click.option("--max-in-progress", type=_PLACES, help="How many jobs of each key may run at once.")
 @click.option("--rate", type=float, metavar="NUMBER", help="How many jobs of each key may start per second.")
 @click.option("--clear", is_flag=True, help="Let the jobs use their own numbers again.")
+@force_option
 @application_option
 @server_option
 @format_option
@@ -48,6 +44,7 @@ def limit(
     max_in_progress: int | None,
     rate: float | None,
     clear: bool,
+    force: bool,
     group: str,
     server: Address,
     output: OutputFormat,
@@ -74,27 +71,36 @@ def limit(
         call(server, CLEAR_OVERRIDE(group=group, limit=name))
         found = []
     elif name and has_numbers:
-        queues = call(server, LIST_QUEUES_OF_GROUP(group=group)).queues  # which refuses a misspelt application
-        if not (found or is_limit_name(name) or queues_of_task(server, group, name)):
-            raise click.UsageError(f"{group} has no task {name!r}, and the name of a limit must be {LIMIT_NAME_RULE}")
+        if not force:
+            _check_application(server, group)
+        _check_limit(server, group, name, is_overridden=bool(found), is_forced=force)
         earlier = found[0] if found else OverrideLine(name, None, None)
         numbers = LimitNumbersBody(max_in_progress or earlier.max_in_progress, rate or earlier.rate)
         found = [call(server, OVERRIDE_LIMIT(numbers, group=group, limit=name))]
-        _warn_if_unused(server, group, queues, name)
 
     nothing = f"the limit {name!r} has no override" if name else "no limit has an override"
     print_list(output, list(map(asdict, found)), _HEADERS, list(map(_row, found)), nothing)
 
 
-def _warn_if_unused(server: Address, group: str, queues: list[QueueAnswer], name: str) -> None:
-    """Warn of a name that may be misspelt. The broker knows the name of a limit only from that limit's jobs."""
-    with suppress(LogMQError):  # the user may not be allowed to read the queues
-        topics = [queue.topic for queue in queues if queue.waiting or queue.oldest_key_wait_ms]
-        answers = [call(server, LIST_KEYS(_KEYS_EXAMINED, group=group, topic=topic)) for topic in topics]
-        busy = sorted({key.limit for answer in answers for key in answer.keys if key.limit})
-        if name not in busy:
-            others = f" (limits with waiting jobs: {', '.join(busy)})" if busy else ""
-            click.echo(visible_line(f"found no job that waits for {name!r}, so check the name{others}"), err=True)
+def _check_application(server: Address, group: str) -> None:
+    """Refuse an unknown application, if another was probably meant. Raises: UsageError, UnknownGroup."""
+    refuse_typos(corrections(server, [("group", group)]))
+    if may_mean_another_application(server, group):
+        call(server, LIST_QUEUES_OF_GROUP(group=group))  # fails unless the default application exists
+
+
+def _check_limit(server: Address, group: str, name: str, *, is_overridden: bool, is_forced: bool) -> None:
+    """Refuse a name that seems to be a mistake, and warn of any other that is not in use. Raises: UsageError."""
+    known = known_limits(server, group)
+    if name in known.names:
+        return
+    if not is_forced:
+        refuse_typos(known.corrections(name))
+        if not (is_overridden or is_limit_name(name) or queues_of_task(server, group, name)):
+            refuse_typos([f"{group} has no task {name!r}, and the name of a limit must be {LIMIT_NAME_RULE}"])
+
+    others = f" (limits in use: {', '.join(sorted(known.names))})" if known.names else ""
+    click.echo(visible_line(f"no worker or waiting job has the limit {name!r}, so check the name{others}"), err=True)
 
 
 def _row(override: OverrideLine) -> list[Cell]:

@@ -21,6 +21,7 @@ from logmq.cli.jobs.task_applications import (
     queues_of_task,
     require_intended_application,
     suggest_or_name_others,
+    workers_of,
 )
 from logmq.cli.jobs.task_selection import is_job_id, locate_job, queue_option
 from logmq.cli.options.broker import server_option
@@ -98,7 +99,7 @@ _start_options = stacked(
     "--queue",
     type=NameOf("queue"),
     metavar="NAME",
-    help="The queue for the job. By default the task's queue if the broker knows exactly one, and otherwise default.",
+    help="The queue for the job. By default the one that the task declares, or else that of its earlier jobs.",
 )
 @yes_option
 @_start_options
@@ -144,7 +145,8 @@ def enqueue(
 
 def _choose_queue(server: Address, group: str, task: str) -> str:
     """The queue for a job if the user has named none. Raises: UsageError: the task has several."""
-    queues = queues_of_task(server, group, task)
+    declared = {worker.task_queues[task] for worker in workers_of(server, group) if task in worker.task_queues}
+    queues = sorted(declared) or queues_of_task(server, group, task)
     if len(queues) > 1:
         known = f"the broker knows {task} in the queues {', '.join(queues)}"
         raise click.UsageError(visible_line(f"{known}; choose one with --queue"))

@@ -5,6 +5,7 @@ nothing, the names are compared with the broker's lists. Those have only what th
 """
 
 import sys
+from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 import click
@@ -12,6 +13,8 @@ import click
 type Kind = Literal["topic", "group", "queue", "task", "schedule"]
 
 _KEY = "logmq.typed_names"
+
+force_option = click.option("--force", is_flag=True, help="Go on even if a name looks like a misspelling of another.")
 
 
 class TypedName(NamedTuple):
@@ -64,3 +67,12 @@ def suggest_before_creating() -> None:
     """Point out a typo to a person, before the command creates what it names. Scripts are spared the requests."""
     if sys.stderr.isatty():
         suggest_names()
+
+
+def refuse_typos(lines: Sequence[str]) -> None:
+    """Stop a command with `force_option` if there are any lines about misspelled names. Raises: UsageError.
+
+    A name that resembles no other is never refused, since a setting can be made ahead of its subject.
+    """
+    if lines:
+        raise click.UsageError("\n".join([*lines, "nothing was changed; if the name is right, pass --force"]))

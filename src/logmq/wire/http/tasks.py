@@ -10,7 +10,6 @@ from typing import Annotated, Literal
 from msgspec import Meta, Struct
 
 from logmq.limits import FAILURE_GROUPS_LISTED_MAX, JOB_SEARCH_PAGE_MAX, JOB_SEARCH_TEXT_LENGTH_MAX
-from logmq.model import TASK_TOPIC_PREFIX
 from logmq.wire.http.call import Call, Query
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, JobRecord
 from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, FoundState, RetriedState
@@ -176,6 +175,8 @@ class WorkerLine(Struct, frozen=True):
     `slots` is how many jobs it runs at once; `running` also counts prefetched ones. `slots`, `tasks` and `release` are
     null unless the worker has named them. One without `tasks` is sent every job. `problem` says why a worker can run no
     job at all. `schedules` has the names of those that it declares, by topic; null if a worker for tasks does not say.
+    `task_queues` has the queue that each task declares, and `task_limits` the name of the limit of each task that has
+    one. They are empty if the worker does not say.
     """
 
     name: str
@@ -187,6 +188,8 @@ class WorkerLine(Struct, frozen=True):
     release: str | None
     problem: str | None
     schedules: dict[str, list[str]] | None
+    task_queues: dict[str, str] = {}
+    task_limits: dict[str, str] = {}
 
 
 class WorkerList(Struct, frozen=True):
@@ -398,14 +401,6 @@ class ChangedJobs(Struct, frozen=True, omit_defaults=True):
 def queue_name(group: str, topic: str) -> str:
     """The name by which an application knows a queue."""
     return topic.removeprefix(f"{group}.queue.")
-
-
-def short_name_problem(group: str, topic: str) -> str | None:
-    """What to say if a limit is set for a topic that does not exist, and the name may be that of a queue of tasks."""
-    if group != DEFAULT_GROUP or topic.startswith(TASK_TOPIC_PREFIX):
-        return None
-    problem = f"the limit would have no effect, since there is no topic {topic}"
-    return f"{problem}; for the queue {topic} of your tasks, set it for {TASK_TOPIC_PREFIX}{topic}"
 
 
 LIST_TASKS = Call("GET", "/tasks", query=ApplicationQuery, answer=TaskList)

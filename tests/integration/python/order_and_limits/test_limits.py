@@ -164,7 +164,8 @@ def test_the_commands_point_out_mistakes_and_a_paused_queue(mq, logmq_own_broker
     assert mq.list_limit_overrides() == []
 
     assert "check the name" not in task("limit", "crm", "--rate=2")[1]
-    assert "check the name (limits with waiting jobs: crm)" in task("limit", "crmm", "--rate=2")[1]
+    assert "did you mean crm?" in task("limit", "crmm", "--rate=2")[1]
+    assert "check the name (limits in use: crm)" in task("limit", "crmm", "--rate=2", "--force")[1]
     task("limit", "push it", "--rate=2")
     assert [one.name for one in mq.list_limit_overrides()] == ["crm", "crmm", "push it"]
 

@@ -134,12 +134,13 @@ def test_a_wait_does_not_follow_a_deduplication_id_to_the_job_of_another_task(br
     ("group", "topic", "warns"),
     [("tasks", "maps", True), ("tasks", "tasks.queue.maps", False), ("tasks", "plain", False), ("g", "maps", False)],
 )
-def test_a_limit_for_the_short_name_of_a_queue_is_refused(broker, capsys, group, topic, warns):
+def test_a_limit_for_the_short_name_of_a_queue_is_completed_or_refused(broker, capsys, group, topic, warns):
     """It would silently limit nothing."""
     broker.create_topic("plain")
     remedy = "set it for tasks.queue.maps"
     code = command("group", "settings", group, f"--set=queue.rate.limit:{topic}=1", "--server", broker.address)
-    assert (code, remedy in capsys.readouterr().err) == (2 if warns else 0, warns)
+    stored = "tasks.queue.maps" if warns else topic
+    assert (code, f"queue.rate.limit:{stored} " in capsys.readouterr().out) == (0, True)
 
     with pytest.raises(ValueError, match=remedy) if warns else nullcontext():
         broker.queue(group, topic).set_limits(max_in_progress=1)

@@ -83,15 +83,19 @@ async def test_an_async_test_is_told_how_to_work(mq):
     assert await job.result() == 8
 
 
-@pytest.mark.parametrize("command", [("retry",), ("cancel", "--yes"), ("retry", "--dry-run"), ("jobs", "--task")])
-def test_a_command_names_the_task_that_was_probably_meant(mq, run, command):
+@pytest.mark.parametrize(
+    ("command", "expected_code"),
+    [(("retry",), 1), (("cancel", "--yes"), 1), (("retry", "--dry-run"), 0), (("jobs", "--task"), 0)],
+)
+def test_a_command_names_the_task_that_was_probably_meant(mq, run, command, expected_code):
     mq.task(name="shop.make_invoice")(make_invoice).enqueue(1)
     mq.work(timeout=0)
     for typed in ("make_invoice", "make_invoce", "shop.make_invoce"):
         code, printed = run("task", *command, typed)
-        assert code == 0 and "did you mean shop.make_invoice?" in printed
+        assert code == expected_code and "did you mean shop.make_invoice?" in printed
     for typed in ("shop.make_invoice", "send_mail"):
-        assert "did you mean" not in run("task", *command, typed)[1]
+        code, printed = run("task", *command, typed)
+        assert code == 0 and "did you mean" not in printed
 
 
 async def test_a_task_is_listed_once_a_worker_has_announced_it(logmq_own_broker):
@@ -447,8 +451,17 @@ def test_a_user_who_may_not_read_a_queue_is_told_so(stage, run, monkeypatch):  #
         ("schedule list ordrs", 1, "orders"),
         ("schedule run shop.queue.default shop.nightly", 1, "task:shop.nightly"),
         ("schedule delete shop.queue.default task:shop.nigthly", 1, "task:shop.nightly"),
-        ("group settings shop --set queue.rate.limit:shop.queue.defalt=5", 0, "shop.queue.default"),
-        ("group settings shop --set queue.rate.limit:default=5", 0, "shop.queue.default"),
+        ("group settings shop --set queue.rate.limit:shop.queue.defalt=5", 2, "default"),
+        ("group settings shop --set queue.rate.limit:defalt=5", 2, "default"),
+        ("group settings shop --reset queue.rate.limit:defalt", 2, "default"),
+        ("group settings billing --set queue.never.skip:ordrs=true", 2, "orders"),
+        ("group settings shpo --set queue.key.order=true", 2, "shop"),
+        ("group seek shpo orders earliest", 2, "shop"),
+        ("task limit crm --rate 2 --application shpo", 2, "shop"),
+        ("task cancel make_invoice --yes", 1, "shop.make_invoice"),
+        ("task retry shop.make_invoice --application shpo", 1, "shop"),
+        ("acl add ada read topic:ordrs --deny", 2, "orders"),
+        ("acl add ada read group:shpo", 2, "shop"),
         ("group describe shpo", 1, "shop"),
         ("group jobs shop defualt", 1, "default"),
         ("group pause shpo default", 1, "shop"),

@@ -178,6 +178,8 @@ def _workers(queue: Queue, lists_tasks: bool) -> list[WorkerReport]:
 
     reports = []
     for name, profile in sorted(queue.workers.by_name().items()):
-        shown = profile if lists_tasks else replace(profile, tasks=None, schedules=None)
+        shown = profile
+        if not lists_tasks:
+            shown = replace(profile, tasks=None, schedules=None, task_queues=None, task_limits=None)
         reports.append(WorkerReport(name, counts[name], since_ms.get(name), shown))
     return reports

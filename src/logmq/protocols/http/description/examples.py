@@ -278,6 +278,8 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
                     "release": "2.4.1",
                     "problem": None,
                     "schedules": {"tasks.queue.default": ["task:shop.clean_up"]},
+                    "task_queues": {"shop.send_receipt": "default"},
+                    "task_limits": {"shop.send_receipt": "mail"},
                 }
             ]
         }

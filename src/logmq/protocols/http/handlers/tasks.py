@@ -207,6 +207,9 @@ def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
     schedules: dict[str, list[str]] = {}
     for topic, schedule in profile.schedules or ():
         schedules.setdefault(topic, []).append(schedule)
+    task_queues = {}
+    if profile.tasks is not None and profile.task_queues is not None:
+        task_queues = dict.fromkeys(sorted(profile.tasks), "default") | dict(profile.task_queues)
     return WorkerLine(
         name=name,
         queues=list(by_queue),
@@ -217,6 +220,8 @@ def _worker_line(name: str, by_queue: dict[str, WorkerReport]) -> WorkerLine:
         release=profile.release or None,
         problem=profile.problem or None,
         schedules=None if profile.schedules is None and profile.instance else schedules,
+        task_queues=task_queues,
+        task_limits=dict(profile.task_limits or ()),
     )
 
 
@@ -274,7 +279,9 @@ async def _change(request: Request, body: TaskToRetry | TaskToCancel, action: st
     topics = await _topics(request, body.group, body.queue, Operation.READ, Operation.READ)
     if body.topic is not None:
         access_of(request).require(Operation.READ, ResourceType.TOPIC, body.topic)
-        topics = [topic for topic in topics if topic == body.topic]
+        if body.topic not in topics:
+            raise UnknownQueue(body.group, body.topic)
+        topics = [body.topic]
     if not (body.filters() or body.dry_run or body.preview):
         raise InvalidJobRequest("name a task or another filter, or pass the `preview` of a dry run")
     progress = ChangeProgress()

@@ -1,0 +1,158 @@
+"""A command finds the queue or the limit that it names, and refuses a name only if another was probably meant."""
+
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import httpx2
+import pytest
+from tests.integration.users_stage import PASSWORD, directory_with_root, stage  # noqa: F401 - fixtures
+from tests.support.waiting import until
+from tests.unit.cli.logmq_command import logmq as command
+
+import logmq
+
+APPLICATION = "shop-with-a-long-name"
+
+
+@pytest.fixture
+def mq(logmq_own_broker):
+    with logmq.Client(logmq_own_broker.address, application=APPLICATION) as client:
+        yield client
+
+
+@pytest.fixture
+def run(logmq_own_broker, capsys, monkeypatch):
+    """Runs a command that must exit with `code`, and returns its standard output and its standard error."""
+    monkeypatch.setenv("LOGMQ_SERVER", logmq_own_broker.address)
+    monkeypatch.setenv("LOGMQ_APPLICATION", APPLICATION)
+
+    def run(words, code=0):
+        assert command(*words.split()) == code
+        return capsys.readouterr()
+
+    return run
+
+
+@contextmanager
+def working(mq, **options):
+    stop = threading.Event()
+    with ThreadPoolExecutor(1) as pool:
+        worker = pool.submit(mq.work, stop=stop, **options)
+        try:
+            until(mq.list_workers)
+            yield
+        finally:
+            stop.set()
+    worker.result()
+
+
+def define(mq, name, **options):
+    return mq.task(name=name, **options)(lambda: None)
+
+
+def rate_limit_of(mq, queue):
+    return mq.queue(APPLICATION, f"{APPLICATION}.queue.{queue}").settings().rate_limit
+
+
+def test_a_limit_finds_a_queue_by_its_short_name(mq, run):
+    mq.create_topic("emails")  # the group has no queue for this topic
+    define(mq, "mail", queue="emails").enqueue()
+    run(f"group settings {APPLICATION} --set queue.rate.limit:emails=1")
+    assert rate_limit_of(mq, "emails") == 1
+
+    run(f"group settings {APPLICATION} --reset queue.rate.limit:emails")
+    assert rate_limit_of(mq, "emails") is None
+
+
+def test_python_refuses_a_limit_for_the_short_name_of_a_queue(mq):
+    define(mq, "mail", queue="emails").enqueue()
+    with pytest.raises(ValueError, match=rf"set it for {APPLICATION}\.queue\.emails"):
+        mq.queue(APPLICATION, "emails").set_limits(rate_limit=1)
+    mq.queue(APPLICATION, "email").set_limits(rate_limit=1)
+
+
+def test_a_limit_that_was_stored_under_a_short_name_can_be_reset(mq, run):
+    assert "for a queue of tasks, name" in run(f"group settings {APPLICATION} --set queue.rate.limit:emails=1").err
+    define(mq, "mail", queue="emails").enqueue()
+    run(f"group settings {APPLICATION} --reset queue.rate.limit:emails")
+    assert "emails" not in run(f"group settings {APPLICATION}").out
+
+
+@pytest.mark.parametrize("subject", ["emails", f"{APPLICATION}.queue.emails", "defaults --force"])
+def test_a_queue_can_be_limited_before_it_exists(mq, run, subject):
+    define(mq, "index").enqueue()
+    name, _, flag = subject.partition(" ")
+    assert "has no effect until" in run(f"group settings {APPLICATION} --set queue.rate.limit:{name}=5 {flag}").err
+    assert rate_limit_of(mq, name.rpartition(".")[2]) == 5
+
+
+def test_a_script_makes_its_settings_on_an_empty_broker(mq, run):
+    run(f"group settings {APPLICATION} --set queue.rate.limit:{APPLICATION}.queue.emails=5")
+    run("task limit crm --rate 2")
+    run("task cancel shop.mail --yes")
+    assert (rate_limit_of(mq, "emails"), mq.list_limit_overrides()) == (5, [logmq.LimitOverride("crm", None, 2)])
+
+
+def test_an_override_does_not_create_an_application_that_nobody_has_named(mq, run, monkeypatch):
+    monkeypatch.delenv("LOGMQ_APPLICATION")
+    define(mq, "index").enqueue()
+    assert APPLICATION in run("task limit crm --rate 2", code=1).err
+    assert mq.list_limit_overrides(group="tasks") == []
+
+
+def test_workers_announce_the_names_of_their_limits(mq, run):
+    define(mq, "shop.push", limit=logmq.Limit("crm", rate=5))
+    define(mq, "shop.export", exclusive=True, max_per_key=2)
+    with working(mq):
+        for typed, meant in ("crmm", "crm"), ("export", "shop.export"), ("shop.push", "crm"):
+            assert f"did you mean {meant}?" in run(f"task limit {typed} --rate 2", code=2).err
+            assert f"did you mean {meant}?" in run(f"group settings {APPLICATION} -s limit.rate:{typed}=2", code=2).err
+        assert mq.list_limit_overrides() == []
+
+        assert run("task limit crm --rate 2").err == run("task limit shop.export --rate 2").err == ""
+        assert "check the name" in run("task limit geocoder --rate 2").err
+        run("task limit crms --rate 2 --force")
+        mq.override_limit("crmm", rate=2)
+    assert [one.name for one in mq.list_limit_overrides()] == ["crm", "crmm", "crms", "geocoder", "shop.export"]
+
+
+def test_python_refuses_an_override_for_a_name_that_nothing_can_have(mq):
+    with pytest.raises(ValueError, match="the name of a limit must be"):
+        mq.override_limit("crm ", rate=1)
+    mq.override_limit("crm ")  # clears it
+
+    define(mq, "mail:send")
+    mq.remote_task("push it").enqueue()
+    names = ["_jobs.export", "crm", "mail:send", "push it"]
+    for name in names:
+        mq.override_limit(name, rate=1)
+    assert [one.name for one in mq.list_limit_overrides()] == names
+
+
+@pytest.mark.parametrize("queues", [None, ["bulk"]])
+def test_enqueue_uses_the_queue_that_the_task_declares(mq, run, queues):
+    define(mq, "index", other_queues=["bulk"]).using(queue="bulk").enqueue()
+    define(mq, "mail", queue="emails")
+    with working(mq, queues=queues):
+        for task, queue in ("mail", "emails"), ("index", "default"):
+            assert json.loads(run(f"task enqueue {task} --format json").out)["queue"] == queue
+
+
+@pytest.mark.parametrize("action", ["retry", "cancel"])
+def test_a_change_over_http_refuses_a_topic_without_a_queue(mq, logmq_own_broker, action):
+    define(mq, "index").enqueue()
+    body = {"group": APPLICATION, "task": "index", "topic": "default"}
+    answer = httpx2.post(f"http://{logmq_own_broker.address}/jobs/{action}", json=body)
+    assert (answer.status_code, answer.json()["code"]) == (404, "UNKNOWN_QUEUE")
+
+
+def test_a_rule_for_a_misspelled_user_is_refused(stage, run, monkeypatch):  # noqa: F811
+    monkeypatch.setenv("LOGMQ_SERVER", stage.broker.address)
+    monkeypatch.setenv("LOGMQ_USER", "root")
+    monkeypatch.setenv("LOGMQ_PASSWORD", PASSWORD)
+    assert "did you mean ada?" in run("acl add adaa read topic:orders --deny", code=2).err
+    assert "no access rule names User:adaa" in run("acl list --user adaa").err
+    for words in "adaa read topic:orders --force", "grace read topic:orders", "User:* read topic:*":
+        run(f"acl add {words}")

@@ -1,4 +1,4 @@
-"""The parts of `logmq group` that are about queues: their counts and jobs, their controls and their settings."""
+"""The parts of `logmq group` that are about queues: their counts, their jobs and their controls."""
 
 import json
 import shlex
@@ -13,12 +13,10 @@ from msgspec import Raw
 from msgspec.structs import asdict, replace
 
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs.merged_jobs import has_header
 from logmq.cli.jobs.prospects import SAMPLE_SIZE, JobRef, prospect_of, sample_of_queue, summed_up
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
     CountParameter,
-    NameAndValue,
     OutputFormat,
     Quantity,
     argument,
@@ -33,13 +31,11 @@ from logmq.cli.output.terminal import Cell, print_json, print_table, text_of, vi
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.listings import listed_jobs
-from logmq.errors import LogMQError, NotAuthorized, UnknownGroup, UnknownTopic
+from logmq.errors import NotAuthorized, UnknownGroup
 from logmq.remote.calls import call
-from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
-from logmq.wire.celery_messages import CELERY_HEADER, arguments_in
+from logmq.wire.celery_messages import arguments_in
 from logmq.wire.http.decoding import decode_answer
-from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
     CANCEL_JOBS,
     DESCRIBE_JOB,
@@ -56,8 +52,6 @@ from logmq.wire.http.queues import (
     skipped_warning,
 )
 from logmq.wire.http.records import RecordAnswer, bytes_of
-from logmq.wire.http.tasks import short_name_problem
-from logmq.wire.http.topics import DESCRIBE_TOPIC
 from logmq.wire.job_records import JobRecord
 from logmq.wire.job_state import COUNTED_STATES, CountedState, DroppedState, RetriedState, StalledTask, run_count
 from logmq.wire.unset_marks import hide_marks
@@ -71,6 +65,7 @@ _TRACEBACK = "\nTraceback (most recent call last):"
 # The exit codes with which `wait` tells what became of a job. They differ from those for the command's own failures.
 FAILED_CODE = 4
 CANCELLED_CODE = 5
+NOT_DONE_CODE = 6
 UNFINISHED_CODE = 124  # as for timeout(1)
 
 group_argument = argument("name", type=NameOf("group"), metavar="GROUP", help="The group's name.")
@@ -305,8 +300,8 @@ wait_timeout_option = click.option(
 def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address, output: OutputFormat) -> None:
     """Wait until a job has ended, and print its result.
 
-    The exit code is 4 if it has failed its last attempt, 5 if it was cancelled or has expired, 0 if it has ended in
-    any other way, and 124 if the time is over. The JSON format has the whole job.
+    The exit code is 4 if it has failed its last attempt, 5 if it was cancelled or has expired, and 124 if the time is
+    over. It is 0 if the job is done, was a duplicate, or has ended without a record. The JSON format has the whole job.
 
     \b
         logmq group wait tasks default 0-17 --timeout 1m
@@ -317,7 +312,7 @@ def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address
     answer = wait_for_end(server, name, topic, id, timeout_s)
     if answer is not None and output is OutputFormat.JSON:
         print_json(decode_answer(answer, dict))
-    print_end(server, name, topic, id, answer, timeout_s, output)
+    print_end(id, answer, timeout_s, output, needs_done=False)
 
 
 def wait_for_end(server: Address, group: str, topic: str, id: str, timeout_s: float) -> Raw | None:
@@ -327,10 +322,11 @@ def wait_for_end(server: Address, group: str, topic: str, id: str, timeout_s: fl
     return call(server, lambda link: wait_for_job(link, group, topic, id, timeout_s))
 
 
-def print_end(
-    server: Address, group: str, topic: str, id: str, answer: Raw | None, timeout_s: float, output: OutputFormat
-) -> None:
-    """Print what `wait_for_end` has returned, except as JSON. Raises: SystemExit if the job has no result."""
+def print_end(id: str, answer: Raw | None, timeout_s: float, output: OutputFormat, *, needs_done: bool) -> None:
+    """Print what `wait_for_end` has returned, except as JSON. Raises: SystemExit if the job has no result.
+
+    With `needs_done`, the exit code is 0 only for a job that is known to be done.
+    """
     if answer is None:
         click.echo(f"job {id} has not ended within {timeout_s:g} s: no worker has asked for it", err=True)
         raise SystemExit(UNFINISHED_CODE)
@@ -343,6 +339,8 @@ def print_end(
         _print_result(found.result)
     if found.outcome != "done":
         code, news = _ending_of(found, timeout_s)
+        if code == ExitCode.OK and needs_done and found.state != "done":
+            code = NOT_DONE_CODE
         click.echo(visible_text(f"job {found.id} {news}"), err=True)
         raise SystemExit(code)
 
@@ -352,8 +350,6 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     if job.state == "failed" and job.in_queue:
         return FAILED_CODE, f"has failed: {job.error or 'its error is not known'}"
     if job.ended is not None and job.ended.outcome == "failed":  # in a group without dead letters, or of Celery
-        if job.ended.started_ms is not None and has_header(job, CELERY_HEADER):  # the same code as before its report
-            return ExitCode.OK, f"was acknowledged, and its task has failed: {job.ended.error}"
         return FAILED_CODE, f"has failed: {job.ended.error}"
     if job.state == "cancelled" and job.in_queue:
         return UNFINISHED_CODE, f"has not ended within {timeout_s:g} s: it was cancelled, but is still running"
@@ -367,10 +363,11 @@ def _ending_of(job: JobAnswer, timeout_s: float) -> tuple[int, str]:
     if job.ended is not None and job.ended.duplicate_of is not None:
         return ExitCode.OK, f"has no result: it was a duplicate of job {job.ended.duplicate_of}"
     if job.ended is not None and job.ended.outcome == "acknowledged":
-        return ExitCode.OK, "was acknowledged, and may still run or have failed; ask Celery's result backend"
+        return UNFINISHED_CODE, "was acknowledged, and may still run or have failed; ask Celery's result backend"
     if job.ended is not None and job.ended.outcome == "retried":
         reason = job.ended.error or "its task has asked for that"
-        return ExitCode.OK, f"was acknowledged, and is retried by Celery in a new job: {reason}"
+        code = NOT_DONE_CODE if job.uuid is None else UNFINISHED_CODE  # without a uuid, the new job cannot be found
+        return code, f"was acknowledged, and is retried by Celery in a new job: {reason}"
     return ExitCode.OK, f"is {job.state}, and has no result"
 
 
@@ -576,60 +573,4 @@ def resume(name: str, topic: str, server: Address) -> None:
     click.echo(f"resumed the queue of group {name} for {topic}", err=True)
 
 
-# -- settings ----------------------------------------------------------------------------------------------------------
-
-
-@click.command()
-@group_argument
-@click.option(
-    "changes",
-    "--set",
-    "-s",
-    type=NameAndValue("queue.backoff.ms=5s"),
-    multiple=True,
-    help="Change a setting; can be repeated.",
-)
-@click.option("resets", "--reset", "-r", metavar="NAME", multiple=True, help="Reset a setting to its default.")
-@server_option
-@format_option
-def settings(
-    name: str, changes: tuple[tuple[str, str], ...], resets: tuple[str, ...], server: Address, output: OutputFormat
-) -> None:
-    """Show or change a group's settings.
-
-    Changes apply at once, and can be made before the group exists.
-    """
-    changed: dict[str, str | None] = dict(changes)
-    if both := sorted(changed.keys() & resets):
-        raise click.UsageError(f"{both[0]} cannot be both set and reset")
-    changed |= dict.fromkeys(resets)
-    suggest_before_creating()
-    for topic in {setting.partition(":")[2] for setting, _ in changes if ":" in setting}:
-        _check_topic(server, name, topic)
-
-    if changed:
-        request = ALTER_GROUP_SETTINGS(GroupSettingsChange({**changed}), group=name)
-    else:
-        request = LIST_GROUP_SETTINGS(group=name)
-    if output is OutputFormat.JSON:
-        print_json(call(server, request.with_answer(dict))["settings"])
-    else:
-        found = call(server, request).settings
-        rows = [[one.name, one.value, one.source] for one in found if one.name in changed or not changed]
-        print_table(["SETTING", "VALUE", "SOURCE"], rows)
-
-
-def _check_topic(server: Address, group: str, topic: str) -> None:
-    """Say which topic may be meant, if a limit's topic does not exist. Raises: UsageError, for a short name."""
-    try:
-        call(server, DESCRIBE_TOPIC(topic=topic))
-    except UnknownTopic:
-        if problem := short_name_problem(group, topic):
-            raise click.UsageError(problem) from None
-        for line in corrections(server, [("topic", topic)]):
-            click.echo(line, err=True)
-    except LogMQError:
-        pass  # the setting is made, even if this user may not describe the topic
-
-
-COMMANDS = (jobs, job, wait, retry, cancel, pause, resume, settings)
+COMMANDS = (jobs, job, wait, retry, cancel, pause, resume)

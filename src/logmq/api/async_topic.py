@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, suppress
 from datetime import datetime, tzinfo
 from functools import partial
@@ -609,9 +609,13 @@ class AsyncSubscription[T](FeedReader[T]):
         self._loop = asyncio.get_running_loop()
 
     def __aiter__(self) -> AsyncIterator[Record[T]]:
-        return self._for_loop(_Loop(self))
+        return self._for_loop(_Loop(self._next))
 
-    async def __anext__(self) -> Record[T]:
+    def __anext__(self) -> Coroutine[Any, Any, Record[T]]:
+        self._note_reader()  # here, since the caller may run the coroutine as a task of its own
+        return self._next()
+
+    async def _next(self) -> Record[T]:
         while (record := self._next_nowait()) is None:
             if not await self._take():
                 raise StopAsyncIteration
@@ -649,6 +653,7 @@ class AsyncSubscription[T](FeedReader[T]):
         await self._close()
 
     async def __aenter__(self) -> Self:
+        self._note_opener()
         await self._feed.opened()
         return self
 
@@ -671,8 +676,8 @@ class AsyncSubscription[T](FeedReader[T]):
 class _Loop[T](AsyncIterator[T]):
     """The iterator of one `async for` loop."""
 
-    def __init__(self, items: AsyncIterator[T]) -> None:
-        self._next = items.__anext__
+    def __init__(self, next_item: Callable[[], Awaitable[T]]) -> None:
+        self._next = next_item
 
     def __anext__(self) -> Awaitable[T]:
         return self._next()
@@ -684,9 +689,13 @@ class _Batches[T](AsyncIterator[list[Record[T]]]):
         self._filling = filling
 
     def __aiter__(self) -> AsyncIterator[list[Record[T]]]:
-        return self._subscription._for_loop(_Loop(self))
+        return self._subscription._for_loop(_Loop(self._next))
 
-    async def __anext__(self) -> list[Record[T]]:
+    def __anext__(self) -> Coroutine[Any, Any, list[Record[T]]]:
+        self._subscription._note_reader()
+        return self._next()
+
+    async def _next(self) -> list[Record[T]]:
         size, wait_s = self._filling
         batch = self._subscription._batch_nowait(size, size if wait_s else 1)
         while not batch:

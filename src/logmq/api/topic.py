@@ -658,6 +658,7 @@ class Subscription[T](FeedReader[T]):
             self._runner.call(self._close())
 
     def __enter__(self) -> Self:
+        self._note_opener()
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -245,3 +245,48 @@ async def test_each_repetition_is_logged_until_the_message_is_set_aside(simulati
     lines = [line for line in caplog.messages if "subscription.commit(message)" in line]
     assert len(lines) == repetition_count
     assert all("offset 1 of payments/0" in line for line in lines)
+
+
+async def next_of(subscription):
+    return await anext(subscription)
+
+
+FETCHES = {
+    "task": lambda subscription: asyncio.ensure_future(anext(subscription)),
+    "wait_for": lambda subscription: asyncio.wait_for(anext(subscription), 60),
+    "helper": lambda subscription: asyncio.create_task(next_of(subscription)),
+}
+
+
+@pytest.mark.parametrize("fetch", FETCHES)
+@on_one_broker
+async def test_a_message_that_another_task_has_fetched_comes_again(simulation: Simulation, fetch):
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    async with topic.subscribe("g") as subscription:
+        await FETCHES[fetch](subscription)
+        await fail_a_transaction(mq)
+        assert (await FETCHES[fetch](subscription)).value == 0
+
+
+@pytest.mark.parametrize("fetch", ["task", "wait_for"])
+@on_one_broker
+async def test_the_opener_of_a_subscription_does_not_repeat_the_message_of_a_mailer(simulation: Simulation, fetch):
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    turns = asyncio.Barrier(2)
+
+    async def mail():
+        await FETCHES[fetch](subscription)
+        await turns.wait()
+        await turns.wait()
+        return (await FETCHES[fetch](subscription)).value
+
+    async with topic.subscribe("g") as subscription:
+        mailer = asyncio.create_task(mail())
+        await turns.wait()
+        await fail_a_transaction(mq)
+        await turns.wait()
+        assert await mailer == 1

@@ -28,7 +28,7 @@ from logmq.api.arguments.values import Duration, bytes_of, group_name, wait_seco
 from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.reading.feed import Filling, PartitionCursor, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
-from logmq.api.reading.loops import Loop, current_loops, enter_loop
+from logmq.api.reading.loops import SubscriptionLoops
 from logmq.api.record import Receipt, Record
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.sending.transactions import Draft
@@ -287,7 +287,9 @@ class FeedReader[T](ABC):
         self._cursor = PartitionCursor(-1, 0)
         self._loops: set[weakref.ref[Any]] = set()
         """The `for` loops that are running."""
-        self._last_loop: Loop | None = None
+        self._contexts = SubscriptionLoops(feed, self._loops) if isinstance(feed, GroupFeed) else None
+        """Tells a failed transaction whether it concerns the current message."""
+        self._note_opener()
         self._group = feed.group if isinstance(feed, GroupFeed) else None
         self._is_observed = feed.plan.until is None and not topic._is_internal
         """Hooks do not see `read`: a scan of a topic would add spans to all the traces of its history."""
@@ -306,18 +308,17 @@ class FeedReader[T](ABC):
         if (observer := hooks.for_messages) is not None and self._is_observed:
             iterator = hooks.observed_loop(observer, iterator, self._group)
         self._loops.add(weakref.ref(iterator, self._loop_ended))
-        self._enter_loop()
+        if self._contexts is not None:
+            self._contexts.enter()
         return iterator
 
-    def _enter_loop(self) -> None:
-        """Let the failed transactions of the caller's context repeat the current message, and those of no other."""
-        if isinstance(self._feed, GroupFeed):
-            self._last_loop = enter_loop(self._feed, self._loops)
+    def _note_opener(self) -> None:
+        if self._contexts is not None:
+            self._contexts.note_opener()
 
     def _note_reader(self) -> None:
-        """Enter a loop for a caller that uses `next`, or an iterator from another thread or task."""
-        if self._last_loop not in current_loops():
-            self._enter_loop()
+        if self._contexts is not None:
+            self._contexts.note_reader()
 
     def _loop_ended(self, loop: weakref.ref[Any]) -> None:
         self._loops.discard(loop)

@@ -2,6 +2,8 @@
 
 import asyncio
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from contextvars import Context
 
 import psycopg
@@ -9,6 +11,7 @@ import pytest
 import sqlalchemy as sa
 from psycopg.rows import dict_row
 from sqlalchemy.ext.asyncio import create_async_engine
+from sqlalchemy.orm import Session
 
 import logmq
 
@@ -148,12 +151,87 @@ def test_a_cursor_on_the_server_goes_on_after_a_save(is_refused, options):
 
 def test_the_transaction_of_the_next_user_of_a_connection_does_not_count(is_refused, options):
     def load() -> None:
-        with psycopg.connect(**options) as connection:
-            connection.execute(WRITE)
-            connection.commit()
-            next_user = threading.Thread(target=connection.execute, args=[WRITE], context=Context())
-            next_user.start()
-            next_user.join()
+        connection.execute(WRITE)
+        connection.commit()
+        next_user = threading.Thread(target=connection.execute, args=[WRITE], context=Context())
+        next_user.start()
+        next_user.join()
+        save()
+
+    with psycopg.connect(**options) as connection:  # outside the job, as a pool opens its connections
+        assert not is_refused(load)
+
+
+def in_a_pool(function, *arguments):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(Context().run, function, *arguments).result()
+
+
+def test_the_next_user_of_a_connection_that_the_job_has_added_to_an_engine_does_not_count(is_refused, url):
+    engine = sa.create_engine(url.set(drivername="postgresql+psycopg"))
+
+    def load() -> None:
+        with engine.begin() as connection:
+            connection.exec_driver_sql(WRITE)
+        with in_a_pool(engine.connect) as of_next_user:
+            in_a_pool(of_next_user.exec_driver_sql, WRITE)
             save()
 
     assert not is_refused(load)
+    engine.dispose()
+
+
+@pytest.mark.parametrize("statement", [READ, WRITE])
+@pytest.mark.parametrize("kind", ["psycopg", "psycopg without a block", "connection", "session"])
+def test_a_write_in_a_thread_pool_counts_for_the_job_that_has_opened_the_connection(
+    is_refused, url, options, kind, statement
+):
+    engine = sa.create_engine(url.set(drivername="postgresql+psycopg"), poolclass=sa.NullPool)
+    openers = {
+        "psycopg": lambda: psycopg.connect(**options),
+        "psycopg without a block": lambda: closing(psycopg.connect(**options)),
+        "connection": lambda: engine.connect(),  # noqa: PLW0108 - the first job wraps this method
+        "session": lambda: Session(engine),
+    }
+    query = statement if kind.startswith("psycopg") else sa.text(statement)
+
+    def load() -> None:
+        with openers[kind]() as connection:
+            in_a_pool(connection.execute, query)
+            connection.commit()
+            in_a_pool(connection.execute, query)
+            save()
+
+    assert is_refused(load) == (statement == WRITE)
+
+
+@pytest.mark.parametrize("first", [None, "SET LOCAL lock_timeout = 1000"])
+def test_a_transaction_can_choose_its_isolation_after_a_save(is_refused, options, first):
+    def load() -> None:
+        with psycopg.connect(**options) as connection, connection.transaction():
+            if first is not None:
+                connection.execute(first)
+            save()
+            connection.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+
+    assert not is_refused(load)
+
+
+def test_an_async_transaction_can_choose_its_isolation_after_a_save(is_refused, options):
+    async def load() -> None:
+        async with await psycopg.AsyncConnection.connect(**options) as connection, connection.transaction():
+            await save()
+            await connection.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+
+    assert not is_refused(load)
+
+
+@pytest.mark.parametrize("statements", [[f"BEGIN; {WRITE}"], ["BEGIN", WRITE, "SET LOCAL lock_timeout = 1000"]])
+def test_a_write_beside_statements_that_are_no_queries_counts(is_refused, options, statements):
+    def load() -> None:
+        with psycopg.connect(**options, autocommit=True) as connection:
+            for statement in statements:
+                connection.execute(statement)
+            save()
+
+    assert is_refused(load)

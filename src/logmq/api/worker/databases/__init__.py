@@ -8,6 +8,7 @@ libraries.py     where each library waits for a query
 servers.py       how each database is told to cancel one
 child.py         what a worker process adds to that
 transactions.py  whether a job has uncommitted work when it saves a bookmark
+observers.py     where each library opens a connection or begins a transaction
 
 No library is imported here unless the program has imported it.
 """

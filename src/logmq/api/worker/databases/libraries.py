@@ -13,6 +13,7 @@ from functools import partial, wraps
 from inspect import iscoroutinefunction
 from typing import Any, NamedTuple
 
+from logmq.api.worker.databases.observers import observe_imported
 from logmq.api.worker.databases.queries import Query, current_caller, is_in_async_job
 from logmq.api.worker.databases.servers import AsyncMySQL, Cancellable, MySQL, Psycopg, Psycopg2
 from logmq.api.worker.databases.transactions import (
@@ -118,6 +119,7 @@ _MODULES = tuple(_unwatched)
 
 def watch_imported() -> None:
     """Wrap the methods of the libraries that the program has imported since the last call. Thread-safe."""
+    observe_imported()
     for module in _MODULES:
         if module not in sys.modules or (methods := _unwatched.get(module)) is None:
             continue

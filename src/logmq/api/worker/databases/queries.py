@@ -52,6 +52,8 @@ class Used:
     """The sessions of SQLAlchemy."""
     psycopg_connections: set[ref[Any]] = field(default_factory=set)
     """The connections of psycopg whose transaction the job has not ended."""
+    held_connections: set[ref[Any]] = field(default_factory=set)
+    """The connections of psycopg that the job has opened or entered, whichever thread uses them."""
 
 
 @dataclass(slots=True)

@@ -7,17 +7,22 @@ since a query can call a function that writes. So the database is asked:
     SQLite       has no transaction before the first write, unless the program has sent BEGIN
     others       cannot tell
 
-A connection that is busy is never queried, and counts as having written.
+A connection that is busy is never queried, and counts as having written. Nor is a transaction queried before its own
+first query: that would take its snapshot early, after which PostgreSQL refuses `SET TRANSACTION`.
+
+The threads of a pool do not know their job. So the connections and sessions that a job has opened count on any thread.
 """
 
 import asyncio
+import re
 import sys
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
-from weakref import WeakSet, ref
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from logmq.api.worker.databases import django
-from logmq.api.worker.databases.queries import Caller, current_caller
+from logmq.api.worker.databases.queries import Caller, Used, current_caller
 from logmq.runtime.loops import running_loop
 
 _PQTRANS_IDLE = 0
@@ -25,9 +30,15 @@ _PQTRANS_ACTIVE = 1
 _PQTRANS_INTRANS = 2
 _IF_WRITTEN = "SELECT 1 WHERE pg_catalog.txid_current_if_assigned() IS NOT NULL"
 """Its answer is the number of rows, because the program may have chosen any type for the rows themselves."""
+_NO_QUERY = re.compile(r"\s*(BEGIN|START|SET|SHOW)\b[^;]*(;\s*)?", re.IGNORECASE)
+"""A single statement that neither writes nor takes a snapshot."""
 
 _connections_of_django: WeakSet[Any] = WeakSet()
 """For these only `atomic` counts, since a `TestCase` keeps a transaction open around its jobs."""
+_holders: WeakKeyDictionary[Any, set[ref[Any]]] = WeakKeyDictionary()
+"""For a connection of psycopg, the `held_connections` that it is in."""
+_query_counts: WeakKeyDictionary[Any, int] = WeakKeyDictionary()
+"""For a connection of psycopg, how many calls in its transaction may have run a query. Missing if that is unknown."""
 
 
 class _Open(NamedTuple):
@@ -41,14 +52,29 @@ class _Open(NamedTuple):
 
 
 def note_connection(connection: Any) -> None:
-    """Remember a connection of SQLAlchemy on which the calling job uses a transaction."""
-    if (caller := current_caller()) is None:
-        return
-    level_of_engine = getattr(connection.dialect, "_on_connect_isolation_level", None)
-    level = connection.get_execution_options().get("isolation_level", level_of_engine)
-    if level != "AUTOCOMMIT" and getattr(connection.connection.dbapi_connection, "autocommit", None) is not True:
-        connections = caller.used.connections
-        connections[ref(connection, lambda dead: connections.pop(dead, None))] = _current_task()
+    """Remember a connection of SQLAlchemy that the calling job has opened or uses."""
+    if (caller := current_caller()) is not None:
+        _add_connection(caller.used, connection)
+
+
+def _add_connection(used: Used, connection: Any) -> None:
+    connections = used.connections
+    connections[ref(connection, lambda dead: connections.pop(dead, None))] = _current_task()
+    driver_connection = connection.connection.driver_connection
+    if _is_a(driver_connection, "psycopg", "BaseConnection"):
+        release_psycopg(driver_connection)  # it belongs to the engine's pool, even if this job has opened it
+
+
+def note_new_session(session: Any) -> None:
+    """Remember a session that the calling job has made, and each connection that the session takes on any thread."""
+    if (caller := current_caller()) is not None:
+        note_session(session)
+        sys.modules["sqlalchemy.event"].listen(session, "after_begin", partial(_note_begin, caller.used))
+
+
+def _note_begin(used: Used, _session: Any, _transaction: Any, connection: Any) -> None:
+    if current_caller() is None:  # otherwise the calling job has noted the connection as its own
+        _add_connection(used, connection)
 
 
 def note_session(session: Any, *_: object, **__: object) -> None:
@@ -62,11 +88,48 @@ def note_django_connection(connection: Any) -> None:
     _connections_of_django.add(connection)
 
 
+def hold_psycopg(connection: Any) -> None:
+    """Count a connection of psycopg as the calling job's, until its `with` block ends or another job uses it."""
+    release_psycopg(connection)
+    if (caller := current_caller()) is not None:
+        held = _holders[connection] = caller.used.held_connections
+        held.add(ref(connection, held.discard))
+
+
+def release_psycopg(connection: Any) -> None:
+    """Stop counting a connection of psycopg for the job that has opened or entered it."""
+    if (held := _holders.pop(connection, None)) is not None:
+        held.discard(ref(connection))
+
+
+def count_psycopg_call(connection: Any) -> None:
+    """Count a call that is about to wait for the server as a query."""
+    if connection.pgconn.transaction_status == _PQTRANS_IDLE:
+        _query_counts[connection] = 1
+    elif connection in _query_counts:
+        _query_counts[connection] += 1
+
+
+def discount_psycopg_call(connection: Any) -> None:
+    """Take back the count for a call that has run no query."""
+    if connection in _query_counts:
+        _query_counts[connection] -= 1
+
+
+def note_psycopg_statement(cursor: Any, statement: object = None) -> None:
+    """Take back the count for a statement such as `BEGIN` or `SET`, which a cursor has run."""
+    if isinstance(statement, str) and _NO_QUERY.fullmatch(statement):
+        discount_psycopg_call(cursor.connection)
+
+
 def note_psycopg_state(caller: Caller, connection: Any, *_: object) -> None:
     """Remember a connection of psycopg that the job has left in a transaction, or else forget the connection.
 
     After its transaction, a pool may lend the connection to another job.
     """
+    if ref(connection) not in caller.used.held_connections:
+        release_psycopg(connection)
+
     connections = caller.used.psycopg_connections
     status = _PQTRANS_IDLE if connection.closed else connection.pgconn.transaction_status
     if status == _PQTRANS_IDLE:
@@ -77,6 +140,8 @@ def note_psycopg_state(caller: Caller, connection: Any, *_: object) -> None:
 
 def _is_streaming_with_autocommit(connection: Any) -> bool:
     """Whether a single statement is under way that has not begun a transaction."""
+    if connection is None:  # it has been collected
+        return False
     pgconn = connection.pgconn
     return bool(connection.autocommit and pgconn.transaction_status == _PQTRANS_ACTIVE and not pgconn.pipeline_status)
 
@@ -118,18 +183,34 @@ def _transactions_to_query() -> list[_Open] | None:
     if any(_has_unflushed_changes(session) for one in used.sessions.copy() if (session := one()) is not None):
         return None
 
+    held = {one for one in used.held_connections.copy() if not _is_streaming_with_autocommit(one())}
     found = {
         id(connection): _Open(connection)
-        for one in used.psycopg_connections.copy()
+        for one in used.psycopg_connections.copy() | held
         if (connection := one()) is not None and not connection.closed and connection not in _connections_of_django
     }
     for one, last_user in used.connections.copy().items():
-        if (owner := one()) is not None and owner.in_transaction():
+        if (owner := one()) is not None and owner.in_transaction() and not _has_autocommit(owner):
             if owner.invalidated:
                 return None
             connection = owner.connection.driver_connection
             found[id(connection)] = _Open(connection, last_user)
-    return [one for one in found.values() if not _is_idle(one.connection)]
+    return [one for one in found.values() if not (_is_idle(one.connection) or _has_only_begun(one.connection))]
+
+
+def _has_autocommit(connection: Any) -> bool:
+    """Whether the transaction of a connection of SQLAlchemy does not reach the database."""
+    level_of_engine = getattr(connection.dialect, "_on_connect_isolation_level", None)
+    if connection.get_execution_options().get("isolation_level", level_of_engine) == "AUTOCOMMIT":
+        return True
+    return not connection.invalidated and getattr(connection.connection.dbapi_connection, "autocommit", None) is True
+
+
+def _has_only_begun(connection: Any) -> bool:
+    """Whether a transaction of psycopg has run no query yet."""
+    return (
+        _is_a(connection, "psycopg", "BaseConnection") and _query_counts.get(connection) == 0 and _is_free(connection)
+    )
 
 
 def _has_unflushed_changes(session: Any) -> bool:

@@ -528,6 +528,7 @@ export interface components {
             tree?: string | null;
             enqueued_by?: string | null;
             result_problem?: string | null;
+            repeats_id?: boolean;
         };
         KeyList: {
             keys: components["schemas"]["KeyLine"][];

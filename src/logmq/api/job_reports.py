@@ -58,8 +58,9 @@ class JobRecord:
     `outcome` is `"done"`, `"failed"`, `"cancelled"`, `"expired"` or `"duplicate"`, or `"retried"` for an attempt that
     was followed by another. `attempts` includes this one. `error` is that of the last attempt that failed, also for a
     job that is done, or says why the job never started. `duplicate_of` is the uuid, or else the id, of the job that
-    does the work of a duplicate, and `unique` says whether that duplicate had a unique key. `release` is that of the
-    worker, if it was started with one. `snoozes` and `interruptions` count the earlier runs that used no attempt.
+    does the work of a duplicate. `unique` says whether that duplicate was merged by its unique key, and `repeats_id`
+    whether it was skipped for its `dedup_id`. `release` is that of the worker, if it was started with one. `snoozes`
+    and `interruptions` count the earlier runs that used no attempt.
     `result_problem` says what JSON has changed about the return value of a job that is done.
 
     A job of Celery is `"acknowledged"`, and has no `started`, until its worker reports how the task has run. After
@@ -79,6 +80,7 @@ class JobRecord:
     snoozes: int = field(default=0, compare=False)
     interruptions: int = field(default=0, compare=False)
     result_problem: str | None = None
+    repeats_id: bool = False
 
 
 @dataclass(frozen=True, slots=True)

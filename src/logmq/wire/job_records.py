@@ -37,9 +37,11 @@ class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
     that of the last attempt that failed, also for a job that is done, or says why the job never started.
     `duplicate_of` is the `uuid`, or else the `id`, of the job that does the work of a duplicate. `task`, `uuid` and
     `enqueued_ms` come from the job's message. `release` is that of the worker, if it has named one. `unique` is set
-    only for a duplicate whose call had a unique key. `snoozes` and `interruptions` count the earlier runs that
-    used no attempt. For a member of a tree, `tree` is the `uuid` of the root, and `enqueued_by` that of the job which
-    has enqueued the member. `result_problem` says what JSON has changed about the return value of a job that is done.
+    only for a duplicate that was merged by its unique key, and `repeats_id` for one that was skipped for its
+    deduplication id. Records from before 0.16 lack `repeats_id`. `snoozes` and `interruptions` count the earlier runs
+    that used no attempt. For a member of a tree, `tree` is the `uuid` of the root, and `enqueued_by` that of the job
+    which has enqueued the member. `result_problem` says what JSON has changed about the return value of a job that is
+    done.
 
     A Celery worker acknowledges a task whether or not it succeeds. So its record says `acknowledged`, and has no
     `started_ms`, until the worker reports how the task has run. After `retried`, such a task goes on as a new job.
@@ -63,6 +65,7 @@ class JobRecord(Struct, frozen=True, omit_defaults=True, gc=False):
     tree: str | None = None
     enqueued_by: str | None = None
     result_problem: str | None = None
+    repeats_id: bool = False
 
 
 def new_uuid(now_ms: int) -> str:

@@ -3,6 +3,7 @@
 import pytest
 from tests.simulation.product.simulation import Simulation, on_either_engine, on_one_broker
 
+import logmq
 from logmq.storage.sole_member import SoleMember
 
 QUEUE = "tasks.queue.default"
@@ -89,3 +90,28 @@ async def test_the_id_of_a_message_without_a_task_matches_any_message(simulation
     queue = mq.queue("workers", "hooks")
     await queue.create()
     assert (await queue.info()).ready == 1
+
+
+@pytest.mark.parametrize("options", [{}, {"unique": True}, {"debounce": 0.1}])
+@on_one_broker
+async def test_a_call_that_is_skipped_for_its_id_does_not_get_the_first_result(simulation: Simulation, options):
+    mq = simulation.client()
+
+    @mq.task(name="invoice", unique_headers=["tenant"], **options)
+    async def invoice(tenant: str) -> str:
+        return tenant
+
+    first, skipped = [
+        await invoice.using(dedup_id="order-1", headers={"tenant": tenant}).enqueue(tenant)
+        for tenant in ("acme", "bolt")
+    ]
+    assert not await skipped.cancel()
+    await simulation.work(mq, timeout=1)
+
+    assert await first.result() == "acme"
+    for handle in (skipped, invoice.job(skipped.uuid), mq.job(skipped.uuid)):
+        status = await handle.status()
+        assert (status.state, status.result) == ("duplicate", None)
+        assert (status.ended.unique, status.ended.repeats_id) == (False, True)
+        with pytest.raises(logmq.TaskFailed, match="was a duplicate"):
+            await handle.result()

@@ -562,6 +562,7 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
         snoozes=record.snoozes,
         interruptions=record.interruptions,
         result_problem=record.result_problem,
+        repeats_id=record.repeats_id,
     )
 
 

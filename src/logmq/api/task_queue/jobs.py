@@ -305,7 +305,9 @@ class _JobOfTask[R]:
             return Original(*await queue.search(reference))
 
         is_unique = bool(self._definition.conditions.unique) if job.message is None else UNIQUE in job.message.headers
-        return await merged_into(job, self._uuid or job.uuid, find, is_unique=is_unique or also_by_dedup_id)
+        return await merged_into(
+            job, self._uuid or job.uuid, find, is_unique=is_unique, also_by_dedup_id=also_by_dedup_id
+        )
 
     def _handle_of(self, original: Original[JobInfo[bytes]]) -> _JobOfTask[R]:
         """A handle for the original job that does the work of this duplicate. Raises: UnknownJob."""

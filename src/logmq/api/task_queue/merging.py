@@ -18,17 +18,24 @@ class Original[J: JobInfo[Any] | JobAnswer](NamedTuple):
 
 
 async def merged_into[J: JobInfo[Any] | JobAnswer](
-    job: J, uuid: str | None, find: Callable[[str], Awaitable[Original[J]]], *, is_unique: bool
+    job: J,
+    uuid: str | None,
+    find: Callable[[str], Awaitable[Original[J]]],
+    *,
+    is_unique: bool,
+    also_by_dedup_id: bool = False,
 ) -> Original[J] | None:
     """The job whose status and result stand for those of `job`, which has this `uuid`. None if it has its own.
 
-    `is_unique` is for the records of earlier releases, which do not say whether the job had a unique key.
+    `is_unique` is for the records of earlier releases, which do not say whether the job had a unique key. A job that
+    was skipped for its `dedup_id` counts as merged only with `also_by_dedup_id`.
     `find` looks up a uuid in all queues of the group, or an id in the queue of `job`. Raises: as `find`.
     """
     reference = None if job.ended is None else job.ended.duplicate_of
     if job.ended is None or reference is None or reference == uuid:  # an outbox may send one job twice
         return None
-    if not (is_unique or job.ended.unique):  # it was skipped for its `dedup_id`, and has no result
+    is_merged = (is_unique or job.ended.unique) and not job.ended.repeats_id
+    if not (is_merged or also_by_dedup_id):  # it was skipped for its `dedup_id`, and has no result
         return None
 
     original = await find(reference)

@@ -277,7 +277,7 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             uuid = None
 
         id_text = f"{end.partition}-{offset}"
-        has_unique_key = message.is_unique or end.is_merged or end.original_uuid is not None
+        is_merged = end.is_merged or end.original_uuid is not None
         record = JobRecord(  # every job passes here, and with keywords for all fields the call is much slower
             id_text,
             end.outcome,
@@ -291,12 +291,13 @@ def ends_of(unmoved: JobResult, messages: Messages) -> list[StoredEnd]:
             end.error or None,
             duplicate_of,
             end.release or None,
-            unique=duplicate_of is not None and has_unique_key,
+            unique=duplicate_of is not None and is_merged,
             snoozes=end.snoozes,
             interruptions=end.interruptions,
             tree=message.tree,
             enqueued_by=message.enqueued_by,
             result_problem=result_problem,
+            repeats_id=duplicate_of is not None and not is_merged,
         )
 
         # Only the wait for a job's very first start counts, so a job that had been snoozed or revived has none.

@@ -93,4 +93,4 @@ async def _duplicate(queues: Sequence[ServedQueue], served: ServedQueue, id: Job
 
     is_unique = end.record.unique or Enqueued.of(message).is_unique  # the records of earlier releases do not say
     is_of_same_task = original.trace.task in {None, end.record.task}  # an id of protocol 4 matches every task
-    return _Duplicate(job, original, is_unique and is_of_same_task)
+    return _Duplicate(job, original, is_unique and is_of_same_task and not end.record.repeats_id)

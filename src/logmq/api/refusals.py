@@ -4,7 +4,10 @@ A task that does not catch such an error fails its job at once. Programs catch t
 `ValueError`, `RuntimeError` or `logmq.MessageTooLarge`.
 """
 
-from logmq.client.errors import ServerError
+from typing import TypeGuard
+
+from logmq.client.errors import SendError, ServerError
+from logmq.errors import MessageTooLarge
 
 
 class Refusal(Exception):
@@ -23,10 +26,34 @@ class RefusedRuntimeError(Refusal, RuntimeError):
     """A bookmark was saved within a transaction."""
 
 
-class OversizedBookmark(ServerError, Refusal):
-    """A bookmark is too large. With the code `MESSAGE_TOO_LARGE`, this is also a `MessageTooLarge`."""
+class OversizedValue(ServerError, Refusal):
+    """A bookmark or a call is too large. With the code `MESSAGE_TOO_LARGE`, this is also a `MessageTooLarge`."""
+
+
+class _RefusingOversizedCalls:
+    """A block that sends calls of tasks. It marks the error for a call that is too large as a refusal."""
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        if isinstance(error, SendError) and _is_oversized(cause := error.__cause__):
+            error.__cause__ = OversizedValue(cause.code, cause.reason)
+        elif _is_oversized(error):
+            raise OversizedValue(error.code, error.reason) from None
+
+
+refusing_oversized_calls = _RefusingOversizedCalls()
+
+
+def _is_oversized(error: BaseException | None) -> TypeGuard[ServerError]:
+    return isinstance(error, ServerError) and isinstance(error, MessageTooLarge)
 
 
 def has_refusal(error: BaseException) -> bool:
     """Whether an error is a refusal, or a group that has one, as from a TaskGroup."""
-    return BaseExceptionGroup("", [error]).subgroup(Refusal) is not None
+    return BaseExceptionGroup("", [error]).subgroup(_is_refusal) is not None
+
+
+def _is_refusal(error: BaseException) -> bool:
+    return isinstance(error.__cause__ if isinstance(error, SendError) else error, Refusal)

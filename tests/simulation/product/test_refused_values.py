@@ -42,6 +42,12 @@ REFUSED = {
     "reserved header": lambda child: child.using(headers={"logmq-job-due": "1"}).enqueue(),
     "header of the wrong type": lambda child: child.using(headers={"tenant": 1}).enqueue(),
     "undecided header": lambda child: child.using(unique=True, headers={"tenant": "acme"}).enqueue(),
+    "large argument": lambda child: child.enqueue("x" * 2_000_000),
+    "large argument among many": lambda child: child._definition.client.public.enqueue_many(
+        [child.bind(), child.bind("x" * 2_000_000)]
+    ),
+    "id of the wrong type": lambda child: child.using(dedup_id=7).enqueue(),
+    "empty id": lambda child: child.using(dedup_id="").enqueue(),
     "group": enqueue_in_a_group,
 }
 CURABLE = {

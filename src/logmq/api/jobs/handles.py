@@ -29,7 +29,7 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan, keep_ms
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, T_co, UndecodableMessage
-from logmq.api.refusals import OversizedBookmark, RefusedRuntimeError, RefusedTypeError
+from logmq.api.refusals import OversizedValue, RefusedRuntimeError, RefusedTypeError
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
@@ -425,7 +425,7 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         except TypeError as error:
             raise RefusedTypeError(str(error)) from error.__cause__
         except ServerError as error:
-            raise OversizedBookmark(error.code, error.reason) from None
+            raise OversizedValue(error.code, error.reason) from None
 
         if attempt.given_up_because:
             raise ServerError("LOCK_LOST", f"cannot save the bookmark of {attempt}, since {attempt.given_up_because}")

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from logmq.api.arguments.values import Duration, header_bytes, with_job_headers
+from logmq.api.refusals import RefusedTypeError, RefusedValueError
 from logmq.api.task_queue.identity import Identity
 from logmq.api.task_queue.messages import Call, TaskMessage, encode
 from logmq.api.task_queue.middleware import Parameters
@@ -45,6 +46,7 @@ class Sending(NamedTuple):
 
         Raises: TypeError, ValueError.
         """
+        _check_dedup_id(given.dedup_id)
         changed = self._replace(**{name: value for name, value in given._asdict().items() if value is not None})
         changed.headers()  # which checks them
         return changed
@@ -53,6 +55,16 @@ class Sending(NamedTuple):
         """The headers that tell the broker of the delay, the due time, the deduplication id and the priority."""
         pairs = with_job_headers(None, self.delay, self.due, self.dedup_id, self.priority)
         return header_bytes(pairs) if pairs else []
+
+
+def _check_dedup_id(dedup_id: object) -> None:
+    """A deduplication id is a header, so its errors are refusals. Raises: TypeError, ValueError."""
+    try:
+        with_job_headers(None, delay=None, due=None, dedup_id=dedup_id, priority=None)
+    except TypeError as error:
+        raise RefusedTypeError(str(error)) from None
+    except ValueError as error:
+        raise RefusedValueError(str(error)) from None
 
 
 class Definition(ABC):

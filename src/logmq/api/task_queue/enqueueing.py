@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logmq.api import hooks
 from logmq.api.arguments.values import Outgoing, header_bytes
+from logmq.api.refusals import refusing_oversized_calls
 from logmq.api.sending.buffer import SendBuffer
 from logmq.api.session.handles import TopicHandle, one_call
 from logmq.api.task_queue.conditions import NO_CONDITIONS
@@ -23,6 +24,7 @@ from logmq.api.task_queue.membership import add_tree_headers, inherited_member
 from logmq.api.task_queue.messages import Call, TaskMessage, checked_headers
 from logmq.api.task_queue.middleware import TaskCall, ignored_change
 from logmq.api.task_queue.task_client import PublicClient, TaskClient
+from logmq.api.task_queue.unique_headers import baggage_to_bind
 from logmq.client.errors import SendError
 
 if TYPE_CHECKING:
@@ -60,6 +62,9 @@ class BoundTask[J]:
 
     def __init__(self, task: DefinedTask[..., Any], args: Sequence[object], kwargs: Mapping[str, object]) -> None:
         definition = task._definition
+        names = definition.conditions.unique_headers if definition.conditions.unique else None
+        if names and (kept := baggage_to_bind(names, definition.sending.own_headers or {})):
+            task = task.using(headers=kept)
         self._task = task
         self._call: Call = definition.encode(args, kwargs)
         if definition.conditions.has_keys or definition.client.registry.middleware:
@@ -251,7 +256,7 @@ class _Bulk:
         shared_headers = header_bytes(trace_headers or [])
         buffer = _IdBuffer(session, topic, indexes, self._ids)
         try:
-            with one_call(buffer):
+            with refusing_oversized_calls, one_call(buffer):
                 for (key, headers), alike in groupby(map(self._messages.__getitem__, indexes), _KEY_AND_HEADERS):
                     values = [message.value for message in alike]
                     await buffer.add_all(values, key, None, shared_headers + headers or None, None)

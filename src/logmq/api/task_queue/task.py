@@ -4,6 +4,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from typing import Any, overload
 from uuid import UUID
 
+from logmq.api.refusals import refusing_oversized_calls
 from logmq.api.task_queue.current import must_be_awaited
 from logmq.api.task_queue.defined_task import DefinedTask, P, R_co
 from logmq.api.task_queue.enqueueing import BoundTask, enqueueing, pending_call
@@ -71,7 +72,10 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
                 registry.outbox.add([message])
                 return TaskJob(self, message.uuid)
             registry.prepare(client.public, message.topic, to_send=True)
-            receipt = client.topic(message.topic).send(message.value, key=message.key, headers=message.headers or None)
+            with refusing_oversized_calls:
+                receipt = client.topic(message.topic).send(
+                    message.value, key=message.key, headers=message.headers or None
+                )
         return TaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     async def _enqueue_async(self, args: Sequence[object], kwargs: Mapping[str, object]) -> AsyncTaskJob[Any]:
@@ -87,7 +91,8 @@ class _TaskOfAnyClient(DefinedTask[P, R_co]):
                 return AsyncTaskJob(self, message.uuid)
             await registry.prepare_async(client.session(), message.topic, to_send=True)
             topic = client.async_topic(message.topic)
-            receipt = await topic.send(message.value, key=message.key, headers=message.headers or None)
+            with refusing_oversized_calls:
+                receipt = await topic.send(message.value, key=message.key, headers=message.headers or None)
         return AsyncTaskJob(self, str(JobId(receipt.partition, receipt.offset)), message.uuid)
 
     @overload

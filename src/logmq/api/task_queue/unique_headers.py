@@ -1,7 +1,8 @@
 """Which headers of a call belong to its unique key: the option `unique_headers`.
 
 A tenant may also travel in OpenTelemetry's *baggage*. The instrumentor adds that header only after the key has been
-made, so a call without the header gets its baggage from the current context.
+made, so a call without the header gets its baggage from the current context. A bound call keeps the baggage
+of the context in which it was bound.
 """
 
 import sys
@@ -38,16 +39,33 @@ def counted_values(names: Iterable[str], headers: Mapping[str, str]) -> dict[str
     return {name: value for name, value in values.items() if value is not None}
 
 
+def baggage_to_bind(names: Iterable[str], headers: Mapping[str, str]) -> dict[str, str]:
+    """The header that keeps the current baggage for a call that is enqueued later, if `names` count that baggage."""
+    counts_baggage = any(name.lower().partition(":")[0] == _BAGGAGE for name in names)
+    if not counts_baggage or _header_value(_BAGGAGE, headers) is not None:
+        return {}
+    baggage = _current_baggage()
+    return {_BAGGAGE: baggage} if baggage else {}
+
+
 def _value_of(name: str, headers: Mapping[str, str]) -> str | None:
     """The value of a header, or of an entry of the baggage; None if the call lacks it."""
+    if (value := _header_value(name, headers)) is not None:
+        return value
+    if name.lower() == _BAGGAGE:
+        return _current_baggage() or None
+    if name.lower().startswith(_ENTRY_PREFIX):
+        baggage = _header_value(_BAGGAGE, headers)
+        entries = _entries_in(_current_baggage() if baggage is None else baggage)
+        return entries.get(name[len(_ENTRY_PREFIX) :])
+    return None
+
+
+def _header_value(name: str, headers: Mapping[str, str]) -> str | None:
+    """The value of the header with this name, or else of one whose name differs only in case."""
     if name in headers:
         return headers[name]
-    if name == _BAGGAGE:
-        return _current_baggage() or None
-    if name.startswith(_ENTRY_PREFIX):
-        baggage = headers[_BAGGAGE] if _BAGGAGE in headers else _current_baggage()
-        return _entries_in(baggage).get(name.removeprefix(_ENTRY_PREFIX))
-    return None
+    return next((value for other, value in headers.items() if other.lower() == name.lower()), None)
 
 
 def _current_baggage() -> str:

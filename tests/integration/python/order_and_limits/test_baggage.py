@@ -102,3 +102,25 @@ def test_the_baggage_of_a_web_client_neither_refuses_nor_separates_calls(broker)
             jobs.append(reports.task.enqueue())
     assert reports.results_of(jobs) == [None, None]
     assert reports.run_count == 1
+
+
+@pytest.mark.parametrize("outer", [{}, {"tenant": "other"}])
+@pytest.mark.parametrize("name", ["baggage", "baggage:tenant", "Baggage:tenant"])
+def test_a_bound_call_keeps_the_baggage_under_which_it_was_bound(broker, name, outer):
+    reports = Reports(broker, unique_headers=[name])
+    tenants = ["a & b", "initech", "a & b"]
+    calls = []
+    for tenant in tenants:
+        with carrying(tenant=tenant):
+            calls.append(reports.task.bind())
+    with carrying(**outer):
+        jobs = broker.enqueue_many(calls)
+    assert reports.results_of(jobs) == tenants
+    assert reports.run_count == 2
+
+
+def test_a_header_keeps_calls_apart_whatever_the_case_of_its_name(broker):
+    reports = Reports(broker, unique_headers=["Tenant"])
+    headers = [{"tenant": "acme"}, {"tenant": "initech"}, {"Tenant": "acme"}]
+    reports.results_of([reports.task.using(headers=one).enqueue() for one in headers])
+    assert reports.run_count == 2

@@ -166,4 +166,6 @@ def test_an_ordered_dict_is_refused_if_it_would_arrive_in_another_order():
     steps = OrderedDict(first=1, second=2)
     steps.move_to_end("first")
     with pytest.raises(TypeError, match="from OrderedDict to dict"):
-        received(signature(), steps)
+        received(signature(), [steps])
+    with pytest.raises(TypeError, match="does not keep its order"):
+        received(signature(list[dict[str, int]]), [steps])

@@ -79,13 +79,13 @@ class _WithPydantic:
 
     def conversions(self) -> Conversions:
         """The steps for the type. Writing includes the checks, since they decide which library writes."""
-        return Conversions(self._checks.exact_type, self._checks.accepted, self._write, self._read)
+        return Conversions(self._checks.exact_type, self._checks.of_required_class, self._write, self._read)
 
     def _write(self, value: object) -> bytes:
         if self._decode is None:
             return self._write_with_pydantic(value)
         try:
-            stored = encode_json(value)
+            stored = encode_json(self._checks.accepted(value))
             self._checks.refuse_loss(value, stored, self._decode)
         except UnencodableError:
             return self._write_with_pydantic(value)

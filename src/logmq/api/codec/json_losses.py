@@ -52,10 +52,13 @@ class Loss(NamedTuple):
 def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_event: bool = False) -> Loss | None:
     """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON.
 
-    If the value `is_event`, a decimal or bytes that have become text are lost too.
+    If the value `is_event`, a decimal or bytes that have become text are lost too, and so is text that has become a
+    decimal with other digits.
     """
     if is_event and type(decoded) is str and isinstance(sent, _MISLEADING_AS_TEXT) and not isinstance(sent, Enum):
         return Loss("", sent, decoded)
+    if is_event and type(decoded) is Decimal and type(sent) is str and sent not in (str(decoded), f"{decoded:f}"):
+        return Loss("", sent, decoded)  # as "007" for `Decimal | str`
     if (type(sent) in _WHOLE_AS_TEXT and type(decoded) is str) or is_equal(sent, decoded):
         return None
     if isinstance(sent, Enum) and not isinstance(decoded, Enum):
@@ -134,7 +137,7 @@ def values_in(value: object) -> Iterator[object]:
         if type(value) not in SCALARS and id(value) not in seen:
             seen.add(id(value))
             parts = value if isinstance(value, Mapping) else fields_of(value) or {}
-            pending += value if isinstance(value, list | tuple | deque | Set) else parts.values()
+            pending.extend(value if isinstance(value, list | tuple | deque | Set) else parts.values())
 
 
 # -- matching the parts; each function returns None if some are missing ------------------------------------------------

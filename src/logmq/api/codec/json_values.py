@@ -4,9 +4,11 @@ Each value is decoded again when it is sent. It is refused if readers would fail
 dropped or masked a part of it (json_losses.py).
 """
 
+from collections import OrderedDict, UserList
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from functools import partial
+from operator import is_not
 from pathlib import PurePath
 from types import GenericAlias
 from typing import Any, Union, get_args, get_origin
@@ -60,6 +62,13 @@ class ValueChecks:
 
     def accepted(self, value: object) -> object:
         """What to encode for a value. Raises: TypeError: it has another class."""
+        if type(value) is self.required:
+            return value
+        valid = checked(value, self.required, "the value")
+        return as_shown(valid) if isinstance(valid, dict) and type(valid) is not dict else valid
+
+    def of_required_class(self, value: object) -> object:
+        """A value for pydantic, which needs no copy. Raises: TypeError: it has another class."""
         return value if type(value) is self.required else checked(value, self.required, "the value")
 
     def refuse_loss(self, value: object, encoded: bytes, decode: Decoder) -> None:
@@ -86,6 +95,23 @@ class ValueChecks:
 
 
 # -- encoding and decoding ---------------------------------------------------------------------------------------------
+
+
+def as_shown(value: Any) -> Any:
+    """A copy of a value whose dicts and lists hold what they show, or the value itself if they all do.
+
+    msgspec writes what a subclass holds. So it overlooks `move_to_end` of an `OrderedDict`, and finds Django's
+    `ErrorList` empty, whose items are in a `UserList`.
+    """
+    if isinstance(value, dict):
+        held = dict.items(value)
+        entries = {key: as_shown(part) for key, part in (value.items() if isinstance(value, OrderedDict) else held)}
+        is_same = list(entries) == list(dict.keys(value)) and all(entries[key] is part for key, part in held)
+        return value if is_same else entries
+    if isinstance(value, list):
+        items = list(map(as_shown, value))
+        return items if isinstance(value, UserList) or any(map(is_not, items, value, strict=False)) else value
+    return value
 
 
 def _pydantic_decoder(kind: Any) -> Decoder:
@@ -185,7 +211,7 @@ def contains(kind: object, is_wanted: Callable[[Any], bool]) -> bool:
 
 
 class EnumChoice(type):
-    """Stands for a `Literal` with members of enums, which msgspec refuses. Its instances are the `choices`."""
+    """Stands for a `Literal` of enums or an enum of decimals, which msgspec refuses. Its instances are `choices`."""
 
     choices: tuple[Any, ...]
 

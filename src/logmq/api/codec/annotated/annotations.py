@@ -5,6 +5,7 @@ import sys
 from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from decimal import Decimal
 from enum import Enum
 from pathlib import PurePath
 from types import SimpleNamespace
@@ -260,7 +261,9 @@ def with_lists(kind: Any) -> Any:
 
 
 def with_enum_choices(kind: Any) -> Any:
-    """An annotation in which msgspec accepts a `Literal` with members of enums."""
+    """An annotation in which msgspec accepts a `Literal` with members of enums, and an enum of decimals."""
+    if isinstance(kind, type) and issubclass(kind, Enum) and {type(member.value) for member in kind} == {Decimal}:
+        return EnumChoice(kind.__name__, (), {"choices": tuple(kind)})
     if get_origin(kind) is Literal and any(isinstance(choice, Enum) for choice in get_args(kind)):
         return EnumChoice(str(kind), (), {"choices": get_args(kind)})
     return _with_parts(kind, with_enum_choices)

@@ -94,12 +94,19 @@ def _with_usual_change(sent: Any, arrived: Any) -> Any:
         return sent.replace(tzinfo=timezone(offset))
 
     base = type(arrived)
-    if base is dict and isinstance(sent, OrderedDict) and list(sent) != list(arrived):
-        return sent  # msgspec overlooks `move_to_end`
+    if _is_reordered(sent, arrived):
+        return sent
     is_subclass = base in _PLAIN_COPIES and type(sent) not in (base, UsedUp) and isinstance(sent, base)
     if is_subclass and fields_of(sent) is None and is_equal(sent, plain := _PLAIN_COPIES[base](sent)):
         return plain
     return sent
+
+
+def _is_reordered(sent: Any, arrived: Any) -> bool:
+    """Whether msgspec has overlooked `move_to_end`, as in a part of a value that `as_shown` has not copied."""
+    if not isinstance(sent, OrderedDict) or type(arrived) is not dict:
+        return False
+    return sent.keys() == arrived.keys() and list(sent) != list(arrived)
 
 
 def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
@@ -110,6 +117,8 @@ def _own_change(sent: Any, arrived: Any, plan: TypePlan) -> Change | None:
     is_accepted_class = type(sent) is type(arrived) or _is_harmless(sent, arrived, plan)
     if not is_accepted_class and not (is_builtin(sent) and is_equal(sent, arrived)):  # as 0 may become a `Decimal`
         return Change("", f"changes from {type(sent).__name__} to {type(arrived).__name__}")
+    if _is_reordered(sent, arrived):
+        return Change("", "does not keep its order", remedy="annotate it as an OrderedDict, or convert it to a dict")
     if isinstance(sent, datetime | time) and (what := _time_change(sent, arrived)) is not None:
         return Change("", what)
     if _set_fields(sent) != _set_fields(arrived):

@@ -42,7 +42,7 @@ def secrets_in(value: object) -> Iterator[Any]:
         if is_secret(value):
             yield value
         elif isinstance(value, list | tuple | deque | Set):
-            pending += value
+            pending.extend(value)  # with `+=`, a `UserList` would make `pending` its own class
         elif isinstance(value, Mapping):
             pending += value.values()
         else:

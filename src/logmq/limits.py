@@ -110,6 +110,17 @@ QUEUE_RETRY_S = 1.0
 QUEUE_RECHECK_S = 30.0
 """Time after which a queue checks whether a damaged range of its topic has become readable. Each takes one read."""
 
+BUNDLE_COUNT_MAX = 1_000
+BUNDLE_SIZE_MAX = 256 * KIB
+"""Old messages that a queue copies as one record, and their bytes. A single larger message is copied alone. The record
+is read whole for each job that is not near the last one."""
+
+BUNDLE_RETENTION_MIN_MS = 3_600_000
+"""The least time after which a bundle is copied again, however short the retention of its queue's topic is."""
+
+BUNDLE_CACHE_SIZE = 8 * MIB
+"""Bytes of bundles that all queues together keep in memory, besides the last that was read."""
+
 JOBS_TAKEN_MAX = 10_000
 JOBS_TAKEN_SIZE = 8 * MIB
 """Jobs, and bytes of their messages, in the response to one request. A single larger message is returned alone."""

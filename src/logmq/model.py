@@ -46,6 +46,14 @@ INTERNAL_TOPICS = frozenset(
 """The topics that belong to the broker. Other names that begin with `__` are free, as in Kafka: Debezium, Strimzi and
 Cruise Control use some."""
 
+BUNDLES_TOPIC_PREFIX = "__logmq_bundles."
+"""The start of the name of each topic in which a queue keeps copies of its old messages."""
+
+
+def is_internal(topic: str) -> bool:
+    """Whether the topic of this name belongs to the broker, as a whole or to one of its queues."""
+    return topic in INTERNAL_TOPICS or topic.startswith(BUNDLES_TOPIC_PREFIX)
+
 
 type Octets = bytes | bytearray | memoryview
 """Bytes to be read, wherever they lie: views of a buffer save copies."""
@@ -273,7 +281,7 @@ class TopicMetadata(Struct, frozen=True):
     @property
     def internal(self) -> bool:
         """Whether the broker keeps its own state in it; clients may read but not write or drop it."""
-        return self.name in INTERNAL_TOPICS
+        return is_internal(self.name)
 
     def partitions(self) -> list[TopicPartition]:
         """Its partitions in order."""

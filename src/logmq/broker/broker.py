@@ -21,7 +21,7 @@ from logmq.broker.health import Health
 from logmq.broker.migration import MARK
 from logmq.broker.producer_ids import ProducerIds
 from logmq.broker.queue_registry import QueueRegistry
-from logmq.broker.queue_topics import results_topic
+from logmq.broker.queue_topics import bundles_topic, results_topic
 from logmq.broker.stalls import ServingClock
 from logmq.broker.tables.routing import Peering
 from logmq.broker.topic_logs import TopicLogs
@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from logmq.broker.producing.conditional import ConditionalAppends
     from logmq.broker.producing.fences import Fences
     from logmq.broker.producing.placement import KeyPlacement
+    from logmq.broker.queues.coordination.copy_deletion import CopyDeletion
     from logmq.broker.queues.core.users import QueueUsers
     from logmq.broker.queues.operations.queues import Queues
     from logmq.broker.registry.registry import Registry
@@ -157,6 +158,7 @@ class BrokerCore(TopicLogs):
             router.serve(self.key_indexes)
             store.on_led(self.key_indexes.on_led)
             router.serve(self.outboxes)
+            router.serve(self._copy_deletion)
             router.serve(self.key_layouts)
 
     @classmethod
@@ -330,6 +332,13 @@ class BrokerCore(TopicLogs):
         return Queues(services, self._own_store)
 
     @cached_property
+    def _copy_deletion(self) -> CopyDeletion:
+        """Deletes the copies that queues have of old messages."""
+        from logmq.broker.queues.coordination.copy_deletion import CopyDeletion  # noqa: PLC0415
+
+        return CopyDeletion(self.queues.coordinators, self, self.queue_registry)
+
+    @cached_property
     def outboxes(self) -> Outboxes:
         """The outboxes of applications. A single broker loads them with the first request about them."""
         from logmq.broker.outboxes import Outboxes  # noqa: PLC0415
@@ -418,15 +427,37 @@ class BrokerCore(TopicLogs):
         await self.group_admin.forget_topic(name)
 
     async def _drop_automatic_topics(self, topic: str) -> None:
-        """Delete the topics in which the queues of a topic keep dead letters and results."""
+        """Delete the topics in which the queues of a topic keep bundles, dead letters and results."""
         if QUEUES_TOPIC in self.topics.names():
             await self.refresh_topics()
+            for name in [bundles_topic(group, topic) for group in self.queue_registry.of_topic(topic)]:
+                if name in self.topics.names():
+                    with suppress(UnknownTopic):
+                        await self.topics.drop(name, internal=True)
             results = [results_topic(group, topic) for group in self.queue_registry.of_topic(topic)]
             for name in [*results, *await self.queues.letter_topics_of(topic)]:
                 with suppress(UnknownTopic):
                     await self.drop_topic(name)
 
     # -- records -----------------------------------------------------------------------------------------------------
+
+    async def trim(self, partition: TopicPartition, offset: int) -> int:
+        """Delete the records before `offset`, and the queues' copies of them. Returns the new log start offset.
+
+        Raises: UnknownTopic, UnknownPartition, InternalTopic, Unavailable.
+        """
+        self.check_producible(partition, keyed=True)
+        if not self.queue_registry.of_topic(partition.topic):
+            return await super().trim(partition, offset)
+
+        try:
+            await self._copy_deletion.delete_before(partition, offset)
+        except LogMQError:
+            if not self.alone:  # on a single broker's full disk, the records have to make room first
+                raise
+        start = await super().trim(partition, offset)
+        await self._copy_deletion.delete_before(partition, offset)  # those that were made meanwhile
+        return start
 
     @cached_property
     def key_indexes(self) -> KeyIndexes:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Container, Iterator, Mapping
 
 import msgspec
 
-from logmq.broker.queue_topics import automatic_letter_topic, results_topic
+from logmq.broker.queue_topics import automatic_letter_topic, bundles_topic, results_topic
 from logmq.diagnostics.callbacks import call_each
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.storage.engine import Meta
@@ -52,7 +52,8 @@ class Registration(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def automatic_topics(group: str, topic: str, entry: Registration) -> set[str]:
     """The topics that the broker creates for a queue when they are needed."""
-    return {results_topic(group, topic), automatic_letter_topic(group, topic, is_unique=entry.has_unique_name)}
+    letters = automatic_letter_topic(group, topic, is_unique=entry.has_unique_name)
+    return {results_topic(group, topic), letters, bundles_topic(group, topic)}
 
 
 def _is_native(entry: Registration | None) -> bool:
@@ -234,7 +235,7 @@ class QueueRegistry:
         return list(self._by_topic.get(topic, {}) | self._writers.get(topic, {}))
 
     def written_by(self, group: str, topic: str) -> Collection[str]:
-        """The topics in which a queue may have results or dead letters, in the order of their names."""
+        """The topics in which a queue may have results, dead letters or bundles, in the order of their names."""
         return self._written.get((group, topic), ())
 
     def writes_to(self, group: str, topic: str) -> bool:

@@ -1,10 +1,11 @@
-"""The names of the topics that the broker creates for a queue: one for its results, and one for its dead letters."""
+"""The names of the topics that the broker creates for a queue: for its results, dead letters and bundles."""
 
 import re
 from hashlib import sha256
 
 from logmq.config.groups import AUTOMATIC
 from logmq.limits import TOPIC_NAME_SIZE_MAX
+from logmq.model import BUNDLES_TOPIC_PREFIX
 
 STEM_SIZE_MAX = TOPIC_NAME_SIZE_MAX - 9
 """What is left of a name beside a hash."""
@@ -13,6 +14,11 @@ STEM_SIZE_MAX = TOPIC_NAME_SIZE_MAX - 9
 def results_topic(group: str, topic: str) -> str:
     """The name of the topic that has a queue's results."""
     return _name_with_hash(f"results.{topic}.{group}", f"{topic} {group}")
+
+
+def bundles_topic(group: str, topic: str) -> str:
+    """The name of the topic that has the copies of a queue's old messages."""
+    return _name_with_hash(f"{BUNDLES_TOPIC_PREFIX}{topic}.{group}", f"{topic} {group}")
 
 
 def dead_letter_topic(group: str, topic: str, setting: str, *, is_unique: bool = False) -> str | None:

@@ -10,7 +10,7 @@ from logmq.broker.key_layouts import KeyLayouts
 from logmq.broker.topics import Topics
 from logmq.errors import InternalTopic, KeyMissing, NotLeader, OffsetOutOfRange
 from logmq.limits import DECOMPRESSED_SIZE_MAX, READ_SIZE, TRANSIT_SIZE_MAX
-from logmq.model import INTERNAL_TOPICS, Format, TopicMetadata, TopicPartition
+from logmq.model import BUNDLES_TOPIC_PREFIX, INTERNAL_TOPICS, Format, TopicMetadata, TopicPartition
 from logmq.records import batches
 from logmq.records.compression import CannotDecompress, is_small
 from logmq.records.records import MalformedRecord, decode
@@ -120,7 +120,7 @@ class TopicLogs:
         Raises: InvalidTopicName, UnknownTopic, UnknownPartition, InternalTopic, KeyMissing.
         """
         topic = self.topics.check_partition(partition)
-        if topic.name in INTERNAL_TOPICS:
+        if topic.name in INTERNAL_TOPICS or topic.name.startswith(BUNDLES_TOPIC_PREFIX):  # `internal`, without a call
             raise InternalTopic(topic.name)
         if not keyed and topic.settings.is_compacted:
             raise KeyMissing(topic.name)

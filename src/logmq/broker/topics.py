@@ -30,7 +30,6 @@ from logmq.errors import (
 )
 from logmq.limits import PARTITION_COUNT_MAX
 from logmq.model import (
-    INTERNAL_TOPICS,
     TASK_TOPIC_PREFIX,
     Format,
     SettingValue,
@@ -38,6 +37,7 @@ from logmq.model import (
     TopicPartition,
     asks_for_compression,
     check_topic_name,
+    is_internal,
     plain_compression_warning,
 )
 from logmq.runtime.turns import in_turns
@@ -225,8 +225,8 @@ class Topics:
             TooManyPartitions.
         """
         check_topic_name(name)
-        assert name in INTERNAL_TOPICS or not internal, f"{name} is missing in INTERNAL_TOPICS"
-        if name in INTERNAL_TOPICS and not internal:
+        assert is_internal(name) or not internal, f"{name} is missing in INTERNAL_TOPICS"
+        if is_internal(name) and not internal:
             raise InternalTopic(name)
         count = self.config.partition_count if partition_count is None else partition_count
         _check_count(count)
@@ -411,21 +411,22 @@ class Topics:
             await self.refresh()  # other brokers may have changed more of it
         return self.get(name)
 
-    async def drop(self, name: str) -> None:
+    async def drop(self, name: str, *, internal: bool = False) -> None:
         """Delete a topic and its records. Durability: it stays deleted after a power cut once this returns.
 
-        Raises: UnknownTopic, InternalTopic.
+        Raises: UnknownTopic; InternalTopic, unless the broker itself asks with `internal`.
         """
         await self.find(name)
         async with self.changing:
             topic = self.get(name)
-            if topic.internal:
+            if topic.internal and not internal:
                 raise InternalTopic(name)
             await self._meta.begin_drop(name)
             if self.by_name.pop(name, None) is not None:
                 self._names_by_id.pop(topic.id, None)
-                self._topic_count -= 1
-                self._partition_count -= topic.partition_count
+                if not topic.internal:
+                    self._topic_count -= 1
+                    self._partition_count -= topic.partition_count
             self.version += 1
             copies = [copy.partition for copy in copy_specs(topic) if self._store.leads(copy.partition)]
             await self._store.drop([*topic.partitions(), *copies])

@@ -18,7 +18,7 @@ from msgspec import Struct
 from logmq.config.ignored_settings import parse_overrides
 from logmq.config.settings import SETTINGS
 from logmq.errors import InternalTopic, InvalidConfig, LogMQError
-from logmq.model import INTERNAL_TOPICS, Format, check_topic_name
+from logmq.model import Format, check_topic_name, is_internal
 
 
 class DeclaredTopic(Struct, frozen=True):
@@ -47,7 +47,7 @@ def _parse(text: str) -> DeclaredTopic:
     name, *options = shlex.split(text)
     if "," in name:
         raise ValueError("separate topics with a semicolon")
-    if check_topic_name(name) in INTERNAL_TOPICS:
+    if is_internal(check_topic_name(name)):
         raise InternalTopic(name)
 
     overrides: dict[str, str] = {}

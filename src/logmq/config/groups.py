@@ -26,7 +26,7 @@ from logmq.limits import (
     RATE_PER_KEY_MAX,
     RATE_PER_KEY_MIN,
 )
-from logmq.model import INTERNAL_TOPICS, check_topic_name
+from logmq.model import check_topic_name, is_internal
 
 AUTOMATIC = "*"
 """As the dead-letter topic: one that the broker names and creates for each queue."""
@@ -62,7 +62,7 @@ def _parse_dead_letter_topic(text: str) -> str:
     if text.lower() in {"", "none", AUTOMATIC}:
         return AUTOMATIC if text == AUTOMATIC else ""
     try:
-        if check_topic_name(text) not in INTERNAL_TOPICS:
+        if not is_internal(check_topic_name(text)):
             return text
     except InvalidTopicName:
         pass

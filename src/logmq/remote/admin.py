@@ -15,7 +15,7 @@ from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.errors import ServerError
 from logmq.client.listings import NoListing, listed_groups, listed_topics
-from logmq.model import INTERNAL_TOPICS, Format
+from logmq.model import Format, is_internal
 from logmq.remote.calls import TextClient, call, over_http
 from logmq.remote.retries import report
 from logmq.wire.http.call import HttpRequest
@@ -61,7 +61,7 @@ def list_topics(server: Address, *, internal: bool) -> list[dict[str, Any]]:
         ]
     except NoListing:
         with TextClient(server) as client:
-            found = [one for one in client.topics() if internal or one.name not in INTERNAL_TOPICS]
+            found = [one for one in client.topics() if internal or not is_internal(one.name)]
         return [{"name": one.name, "partitions": one.partition_count, "format": one.format} for one in found]
 
 

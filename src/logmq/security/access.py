@@ -17,6 +17,7 @@ from logmq.errors import (
     TransactionalIdNotAuthorized,
 )
 from logmq.limits import ACCESS_KNOWN_MAX, TRANSACTIONAL_ID_SIZE_MAX
+from logmq.model import BUNDLES_TOPIC_PREFIX
 from logmq.security.access_rules import Authorizer
 from logmq.wire.acl import CLUSTER_NAME, OPERATIONS, Operation, ResourceType, named, word_of
 from logmq.wire.principals import ANONYMOUS, Principal
@@ -173,6 +174,10 @@ class RuledAccess(Access):
             self._version = self._rules.version
             self._known.clear()
         allowed = not self._ended and self._authorizer.allows(self._principal, self._address, operation, type, name)
+        if allowed and type is ResourceType.TOPIC and name.startswith(BUNDLES_TOPIC_PREFIX):
+            # Bundles have the messages of another topic, whose rules a pattern such as `*` must not get around. So they
+            # are only for those who could give themselves any right.
+            allowed = self.may(Operation.ALTER, ResourceType.CLUSTER)
         if len(name) <= TRANSACTIONAL_ID_SIZE_MAX:  # nothing can have a longer name, but a request can ask for one
             self._known[operation, type, name] = allowed
         return allowed

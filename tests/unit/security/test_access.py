@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from logmq.broker.queue_topics import bundles_topic
 from logmq.errors import (
     ClusterNotAuthorized,
     GroupNotAuthorized,
@@ -132,3 +133,16 @@ def test_a_name_that_is_too_long_for_any_resource_is_not_remembered() -> None:
     access = access_by()
     assert not access.may(Operation.READ, ResourceType.GROUP, "g" * 100_000)
     assert not access._known
+
+
+def test_bundles_are_only_for_those_who_may_change_the_rules() -> None:
+    """They have the messages of another topic, so a pattern must not get around the rules for that."""
+    bundles = bundles_topic("billing", "secrets")
+    reader = access_by("allow alice all topic:*", "deny alice read topic:secrets")
+    assert reader.may(Operation.READ, ResourceType.TOPIC, "__logmq_bundles")
+    assert not reader.operations(ResourceType.TOPIC, bundles)
+    lenient = access_by("allow bob alter cluster", "allow bob read topic:secrets", default=True)
+    assert not lenient.may(Operation.READ, ResourceType.TOPIC, bundles)
+
+    for access in (access_by("allow alice read topic:*", "allow alice alter cluster"), access_by(name="root")):
+        assert access.may(Operation.READ, ResourceType.TOPIC, bundles)

@@ -33,6 +33,7 @@ Besides the manual's states, the code needs these words:
     set aside      A job whose message cannot be read at the moment.
     buried         A failed job whose dead letter is stored. If it is retried, it is *revived*, and its letter can
                    *stand in* for a message that retention has deleted.
+    bundle         Copies of some *old* messages that are still needed, in a topic of the queue's own.
     tree, part     A *root* job and all that it has started are the *members* of a *tree*. A *part* is what one queue
                    stores about a tree: its counts of that tree's members.
     lock, token    A *lock* is a worker's hold on some jobs of one partition, and its *token* is its number.
@@ -57,6 +58,7 @@ Each package imports only from those below it, and lists its modules in its own 
     lookup/         finds a job, and says what has become of it
     trees/          counts all the jobs that a root job has started, and decides when they have ended
     serving/        a queue with all the parts below; from ready jobs to a worker's response
+    bundles/        copies old messages aside, so that retention can go on
     records/        moves results and records to their topic, and indexes it
     letters/        moves failed jobs to their dead-letter topic
     intake/         follows the topic, and enters its messages as jobs

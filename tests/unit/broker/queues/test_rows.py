@@ -5,7 +5,17 @@ import msgspec
 from logmq.broker.queues.state import changes
 from logmq.broker.queues.state.changes import MessagesRead, PartitionNote, QueueNote, Untagged
 from logmq.broker.queues.state.runs import Bookmark
-from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy, TreePart
+from logmq.broker.queues.state.values import (
+    Anchor,
+    Block,
+    BundlePlace,
+    Destination,
+    Ending,
+    Failure,
+    Range,
+    SettingsCopy,
+    TreePart,
+)
 from logmq.broker.queues.state.zones import Zone
 from logmq.broker.queues.storing.log_format import decode_row
 from logmq.broker.queues.storing.rows import changes_in, row_of
@@ -66,6 +76,9 @@ ADDED_SINCE = [
     changes.FactsSet(7, 2, {"returns": b"j"}),
     changes.FactsSet(7, 2, {"bookmarks": {4: Bookmark(b"1", 8, 3, 8), 5: None}}),
     changes.LettersCopied(7, 2, (Destination("dlq", 1, 0), {4: 9})),
+    changes.MessagesCopied(7, 2, Range(0, 9), [BundlePlace(4, 5, 0, 99, 6)], 9),
+    changes.MessagesCopied(7, 2, Range(0, 0), [], 0),
+    changes.BundlesNoted(7, 1, 0),
     changes.Upgraded(7, 5),
     changes.KeysPaused(7, {3: 9, 4: 0}),
     MessagesRead(7, 2, 30, new_members={"r": [4]}, roots=["r"], tree_ids={"r": {b"i": JOB}}),

@@ -10,6 +10,7 @@
     collecting.py         collects the ready jobs for one take
     acks.py               applies acknowledgements
     job_changes.py        retries and cancels jobs
+    copy_deletion.py      deletes their copies of the messages that a user deletes
     tidying.py            their periodic work
     roster.py             knows which of them have anything to do
     recovery.py           fits a loaded queue to a topic and a Meta that may be lost, older or newer

@@ -90,7 +90,8 @@ class Directory:
     def new_queue(self, state: QueueState) -> Queue:
         """Start the queue of a state that has been created or loaded. Call `serve` before the next `await`."""
         group = self.group(state.group)
-        return Queue(state, self._log, self._context, gate=group.gate, trees=group.trees)
+        context = self._context.of_queue(state, self._log)
+        return Queue(state, self._log, context, gate=group.gate, trees=group.trees)
 
     def serve(self, queue: Queue) -> ServedQueue:
         """Give a new queue its other parts, and let it be found."""

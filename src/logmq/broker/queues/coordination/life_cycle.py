@@ -15,15 +15,17 @@ from logmq.broker.queues.coordination.directory import Directory
 from logmq.broker.queues.coordination.entries import Entries
 from logmq.broker.queues.core.context import QueueContext
 from logmq.broker.queues.core.pausing import pass_pauses_on
+from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.ownership import store_ownership
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.changes import Deleted, SettingsCopied, Sought
+from logmq.broker.queues.state.changes import Deleted, Purged, SettingsCopied, Sought
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.storing.state_log import StateLog
 from logmq.config.groups import QueueSettings, queue_settings, start_age_ms
 from logmq.errors import (
     GroupHasMembers,
     GroupInUse,
+    InternalTopic,
     LogMQError,
     NotCoordinator,
     OffsetOutOfRange,
@@ -76,7 +78,8 @@ class LifeCycle:
 
     async def _open(self, group: str, name: str, *, is_kafka: bool) -> ServedQueue:
         """Create a queue, or bring the entry of an existing queue up to date."""
-        await self._logs.topics.find(name)
+        if (await self._logs.topics.find(name)).internal:  # such as the bundles of another queue
+            raise InternalTopic(name)
         await self.forget_if_stale(group, name)  # a deleted topic of this name may have left its queue behind
         async with self._entries.changing:
             served = self._directory.queues.get((group, name))
@@ -175,11 +178,14 @@ class LifeCycle:
     async def seek(self, group: str, name: str, offsets: Mapping[int, int], *, is_kafka: bool) -> None:
         """Let a queue continue at these offsets, forgetting its unfinished jobs in their partitions.
 
+        The copied jobs that a partition's log no longer has stay, unless they are before the offset. Clients give the
+        start of the log for `earliest`, so with that offset all of them stay.
         Durability: when it returns. Raises: GroupHasMembers, UnknownPartition, OffsetOutOfRange, and as `open`.
         """
         await self._check_offsets(name, offsets)
         served = await self.find_or_create(group, name, is_kafka=is_kafka)
         queue = served.queue
+        await queue.context.queue_reader.find_bundles()
         async with self._entries.changing, served.intake.lock, served.dead_letters.lock:
             queue.topic()  # it may have been deleted during the wait for the locks
             self._check_idle(served)
@@ -187,12 +193,25 @@ class LifeCycle:
 
             version = self._entries.next_version(queue.state.version)
             for index, offset in offsets.items():
-                log_start = self._logs.records.bounds(TopicPartition(name, index)).log_start_offset
-                queue.apply(Sought(queue.state.number, index, max(offset, log_start), version))
+                self._seek_partition(queue, index, offset, version)
             served.intake.restart()  # it goes on reading at the new cursors
 
             await self._log.flush()
             await self._entries.register(queue.state, kafka_only=self._registry.of_group(group)[name].kafka_only)
+
+    def _seek_partition(self, queue: Queue, index: int, offset: int, version: int) -> None:
+        """Set the cursor of one partition, and drop the jobs that the seek skips."""
+        number = queue.state.number
+        jobs = queue.state.partitions[index]
+        log_start = self._logs.records.bounds(TopicPartition(queue.state.topic, index)).log_start_offset
+        if offset > log_start or not queue.context.queue_reader.may_have_copies(index, 0):
+            queue.apply(Sought(number, index, max(offset, log_start), version))
+            return
+
+        first_kept = 0 if offset == log_start else offset
+        cursor = max(first_kept, min(jobs.cursor, log_start))  # after a loss of the state, some copies may be unread
+        queue.apply(Purged(number, index, first_kept))
+        queue.apply(Sought(number, index, cursor, version, keeps_copied=True))
 
     async def _check_offsets(self, name: str, offsets: Mapping[int, int]) -> None:
         """Check that a topic has these partitions, and that no offset is beyond the end of its partition."""
@@ -234,7 +253,7 @@ class LifeCycle:
         if keeps_group:
             await trees.prepare_deletion(served.queue)
 
-        async with served.results.deleting():  # this first deletes the results topic
+        async with served.results.deleting(), served.bundles.deleting():  # these first delete their topics
             await self._unregister(served)
             trees.note_deleted(served.queue)
             self._pass_pauses_on(served)
@@ -252,7 +271,7 @@ class LifeCycle:
         async with self._entries.changing:
             if self._directory.queues.get((group, topic)) is not served or not self._is_stale(served):
                 return  # the queue was deleted meanwhile, or its topic exists after all
-            async with served.results.deleting():  # this first deletes the results topic
+            async with served.results.deleting(), served.bundles.deleting():  # these first delete their topics
                 self._directory.group(group).trees.note_deleted(served.queue)
                 self._pass_pauses_on(served)
                 served.close(UnknownTopic(topic))

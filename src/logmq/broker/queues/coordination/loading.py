@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from logmq.broker.queue_registry import Registration
+from logmq.broker.queue_topics import bundles_topic
 from logmq.broker.queues.coordination.directory import Directory
 from logmq.broker.queues.coordination.entries import Entries
 from logmq.broker.queues.coordination.recovery import Recovery, restore_settings
@@ -90,12 +91,15 @@ class Loading:
     async def _start_again(self, group: str, topic: str, old: QueueState | None, entry: Registration) -> QueueState:
         """Replace a missing or outdated state by a new one, which begins where the entry says."""
         starts = dict(entry.starts)
-        # Skip the messages that retention has deleted since. If that fails, the queue later reports them as lost.
+        # Skip the messages that retention has deleted since, unless the queue may have copies of some. If that fails,
+        # the queue later reports them as lost.
+        has_bundles = bundles_topic(group, topic) in self._logs.topics.by_name
         with suppress(LogMQError):
             partitions = self._logs.topics.get(topic).partitions()
             await self._logs.refresh_bounds(partitions)
             for one in partitions:
-                starts[one.index] = max(starts.get(one.index, 0), self._logs.records.bounds(one).log_start_offset)
+                first_kept = 0 if has_bundles else self._logs.records.bounds(one).log_start_offset
+                starts[one.index] = max(starts.get(one.index, 0), first_kept)
 
         if old is not None:
             self._log.change(Deleted(old.number))

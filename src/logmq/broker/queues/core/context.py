@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from msgspec import Struct, field
+from msgspec.structs import replace
 
 from logmq.broker.groups.reports import GroupReport
 from logmq.broker.groups.settings import GroupSettings
@@ -12,7 +13,11 @@ from logmq.broker.queues.core.index_tables import IndexTables
 from logmq.broker.queues.core.progress import ProgressBudget
 from logmq.broker.queues.core.users import QueueUsers
 from logmq.broker.queues.messages.arrivals import TopicEnds
-from logmq.broker.queues.messages.reading import JobReader
+from logmq.broker.queues.messages.bundle_cache import BundleCache
+from logmq.broker.queues.messages.queue_reader import QueueReader
+from logmq.broker.queues.messages.reading import JobReader, Reader
+from logmq.broker.queues.state.state import QueueState
+from logmq.broker.queues.storing.state_log import StateLog
 from logmq.broker.topic_logs import TopicLogs
 from logmq.config import Config
 from logmq.config.groups import QueueSettings
@@ -48,7 +53,8 @@ class QueueServices(Struct, frozen=True):
 class QueueContext(QueueServices, frozen=True):
     """The services, and what the queues of one broker share."""
 
-    reader: JobReader
+    reader: Reader
+    """Each queue has a context with a reader of its own, so that all of its parts find its old messages."""
     ends: TopicEnds
     """Hands new messages to the queues that wait at the ends of their topics, on a single broker."""
     settings_of: Callable[[str, str], QueueSettings]
@@ -61,3 +67,15 @@ class QueueContext(QueueServices, frozen=True):
     """How many tasks the `Activity` of each queue counts by name."""
     background_reading: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held by the one queue that reads the tasks of its waiting jobs although nobody has asked for them."""
+    bundle_cache: BundleCache = field(default_factory=BundleCache)
+
+    def of_queue(self, state: QueueState, log: StateLog) -> QueueContext:
+        """The context of one queue, which differs from the broker's only in its reader."""
+        assert isinstance(self.reader, JobReader)
+        return replace(self, reader=QueueReader(state, log.change, self.logs, self.reader, self.bundle_cache))
+
+    @property
+    def queue_reader(self) -> QueueReader:
+        """The reader in the context of one queue, for those who have to know about its bundles."""
+        assert isinstance(self.reader, QueueReader)
+        return self.reader

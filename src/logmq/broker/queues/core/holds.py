@@ -1,9 +1,9 @@
 """Keeps retention and compaction from deleting what queues still need.
 
-A queue *owns* its topic, its results topic and its dead-letter topics. The leader of a partition deletes nothing beyond
-the *release point* of any owner. The leader asks the coordinators for those points every few seconds, and notes them in
-the registry, where the storage engine looks them up. The points are never stored, and are 0 until an owner has
-answered. So if a step comes late, too much is kept instead of too little.
+A queue *owns* its topic, and the topics of its results, dead letters and bundles. The leader of a partition deletes
+nothing beyond the *release point* of any owner. The leader asks the coordinators for those points every few seconds,
+and notes them in the registry, where the storage engine looks them up. The points are never stored, and are 0 until an
+owner has answered. So if a step comes late, too much is kept instead of too little.
 
 A queue that only readers of its topic have used has a *limited hold*: it holds records back only for a limited time.
 Otherwise the right to read a topic would be enough to keep it from ever being erased.

@@ -16,7 +16,8 @@ from logmq.broker.queues.intake.new_messages import NewMessages
 from logmq.broker.queues.messages.reading import damaged_range
 from logmq.broker.queues.messages.scanning import scan
 from logmq.broker.queues.messages.window import Window
-from logmq.broker.queues.state.changes import MessagesRead
+from logmq.broker.queues.state.bundle_places import places_in
+from logmq.broker.queues.state.changes import MessagesCopied, MessagesRead
 from logmq.broker.queues.state.values import Anchor, Range
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, PartitionUnreadable, Unavailable
 from logmq.limits import QUEUE_READ_AHEAD_COUNT, READ_SIZE
@@ -69,6 +70,7 @@ class ChunkReader:
         self._state = queue.state
         self._logs = queue.context.logs
         self._clock = queue.context.clock
+        self._reader = queue.context.queue_reader
 
     # -- the positions in partitions -----------------------------------------------------------------------------------
 
@@ -115,7 +117,16 @@ class ChunkReader:
         workers_lack_jobs = queue.workers.waiting and (not jobs.ready.count or queue.batches.filling.needs_jobs(index))
         if workers_lack_jobs:
             return True  # however many jobs wait for their keys, the next one may have another key
-        return jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic)
+        if jobs.ready.count + jobs.blocked.count < _read_ahead_count(topic):
+            return True
+        # Searches do not find unread messages that are only in bundles. The queue has had their jobs in memory before.
+        return bool(jobs.bundles) and self._is_next_only_in_bundles(index)
+
+    def _is_next_only_in_bundles(self, index: int) -> bool:
+        """Whether a partition is read next at an offset that its log no longer has, but a bundle may."""
+        bounds = self._backlog.bounds(index)
+        log_start = bounds.log_start_offset if bounds else 0
+        return self.position(index) < min(log_start, self._state.partitions[index].bundled_end)
 
     def ready_max(self, topic: TopicMetadata) -> int:
         """How many ready jobs the queue keeps in memory for each partition."""
@@ -215,17 +226,22 @@ class ChunkReader:
             queue.owner.note_activity()
         jobs = self._state.partitions[index]
         bounds = self._backlog.bounds(index)
-        reader = queue.context.reader
+        reader = self._reader
         cursor = unread.start
         uncommitted = queue.settings.reads_uncommitted
         try:
+            if (jobs.bundles or not reader.knows_all_bundles) and reader.may_have_copies(index, cursor):
+                await self._read_again(topic, index, unread)
+                return
             window = await reader.read(topic, index, cursor, READ_SIZE, uncommitted=uncommitted)
         except Damaged as error:
             self._skip_damaged(index, damaged_range(error, cursor))
             return
         except OffsetOutOfRange as error:  # the messages have been deleted, so skip to the start of the log
             end = min(unread.end, max(cursor + 1, error.log_start_offset))
-            self._admission.report_lost(end - cursor, f"in partition {index}, {error}")
+            # A queue that has lost its state and has bundles begins before the log, where most jobs had finished.
+            if not (self._state.bundles_end and "state" in queue.problems):
+                self._admission.report_lost(end - cursor, f"in partition {index}, {error}")
             queue.apply(self._change_for(index, unread, end))
             return
 
@@ -253,6 +269,32 @@ class ChunkReader:
         # out, such as aborted ones.
         if was_empty and jobs.ready.count and window.is_complete:
             reader.keep((topic.id, index), window)
+
+    async def _read_again(self, topic: TopicMetadata, index: int, unread: Range) -> None:
+        """Read the first messages of an unread range that may have copies, as after a seek or a loss of the state.
+
+        Raises: as `QueueReader.read_merged`.
+        """
+        queue = self._queue
+        jobs = self._state.partitions[index]
+        uncommitted = queue.settings.reads_uncommitted
+        found = await self._reader.read_merged(topic, index, unread, READ_SIZE, uncommitted=uncommitted)
+        queue.topic()  # it may have been replaced while it was read
+        if found.window is None:  # the jobs here had finished when those around them were copied
+            queue.apply(self._change_for(index, unread, found.span.end))
+            return
+
+        if not found.is_copy and places_in(jobs.bundles, found.span):
+            # If the topic's files have been replaced, the copies are of other messages than these.
+            queue.apply(MessagesCopied(self._state.number, index, found.span, [], jobs.copied_end))
+        if uncommitted or found.is_copy:
+            self._isolation.note_uncommitted(index, found.window)
+
+        is_in_turn = not jobs.zones or unread.start == self.position(index)
+        async for items, next_offset in scan(found.window, found.span, needs_keys=queue.chains.orders is not None):
+            queue.topic()
+            end = min(max(unread.start, next_offset), found.span.end)
+            self._admission.enter(self._change_for(index, unread, end), items, is_in_turn=is_in_turn)
 
     def _change_for(self, index: int, unread: Range, end: int, anchors: list[Anchor] | None = None) -> MessagesRead:
         """The change that says that the range `unread` has been read up to `end`. The caller adds the jobs.

@@ -1,4 +1,4 @@
-"""Keeps the jobs whose messages cannot be read, because a file of their topic is missing or damaged.
+"""Keeps the jobs whose messages cannot be read, because a file of their topic or bundles is missing or damaged.
 
 The file may be put back, so nothing is dropped. Jobs that the queue knows are set aside, and a range that it has not
 read yet becomes a gap. Only the gaps are stored: a queue that is loaded finds the damage again, if it is still there.
@@ -79,10 +79,14 @@ class Damage:
 
         index, (start, end) = min(affected)
         more = f" and in {len(affected) - 1} more ranges" if len(affected) > 1 else ""
+        place = f"partition {index}"
+        reader = self._queue.context.queue_reader
+        if reader.may_have_copies(index, start):
+            place += f", or its copy in topic {reader.bundles_partition.topic},"
         self._queue.report_problem(
             "damage",
-            f"jobs cannot run, because partition {index} is missing or damaged from offset {start} to {end}{more}; put"
-            " the file back and restart the broker, or give the jobs up by deleting those records",
+            f"jobs cannot run, because {place} is missing or damaged from offset {start} to {end}{more}; put the file"
+            " back and restart the broker, or give the jobs up by deleting those records",
         )
 
     def forget_before(self, index: int, offset: int) -> None:
@@ -106,8 +110,7 @@ class Damage:
         known = [(index, one) for index, ranges in self._ranges.items() for one in sorted(ranges)]
         for index, one in known:
             with suppress(Damaged, OffsetOutOfRange):  # still damaged, or deleted, which `forget_before` handles
-                # With a size limit of 1 byte, this reads as little as it can.
-                await context.reader.read(self._queue.topic(), index, one.start, 1, uncommitted=True)
+                await context.queue_reader.try_to_read(self._queue.topic(), index, one)
                 self._forget(index, one)
                 has_changed = True
         return has_changed

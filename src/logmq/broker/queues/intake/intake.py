@@ -71,6 +71,7 @@ class Intake:
         self._damage = damage
         self._state = queue.state
         self._logs = queue.context.logs
+        self._reader = queue.context.queue_reader
         self._hand_out = hand_out
 
         self._watch: _Watch | None = None
@@ -363,6 +364,9 @@ class Intake:
             has_earlier_unread = jobs.gaps or jobs.zones
             if has_earlier_unread or not self._chunks.has_capacity(topic, index):
                 return False
+            # If the topic has lost messages, new ones may get the offsets of their copies.
+            if not self._reader.knows_all_bundles or (jobs.bundles and jobs.cursor < jobs.bundled_end):
+                return False
             arrival = read(topic, index, jobs.cursor)
             if arrival is None:  # the messages are too many, not in memory, or not ordinary
                 return False
@@ -431,7 +435,7 @@ class Intake:
 
         for index, jobs in state.partitions.items():
             bounds = self.backlog.bounds(index)
-            start = bounds.log_start_offset if bounds else 0
+            start = self._reader.first_kept(index, bounds.log_start_offset) if bounds else 0
             self._damage.forget_before(index, start)
             if index not in state.occupied or jobs.has_revived:  # a revived job can run from its dead letter
                 continue

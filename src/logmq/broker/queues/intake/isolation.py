@@ -66,6 +66,10 @@ class Isolation:
             is_decided = batch.start < min(stable, end)  # it is in doubt, and its transaction has ended
             if is_decided and batch != self._committed.get(index):
                 await self._drop_if_aborted(lock, batch)
+        if self._partitions[index].bundles:  # last, since a message may be copied and deleted during the reads above
+            aborted = await self._queue.context.queue_reader.aborted_copies(index, selection.found)
+            if aborted := [offset for offset in aborted if offset in lock.attempts]:
+                self._queue.outcomes.finish(index, aborted)
 
         may_have_open_transaction = stable < end and selection.found[-1] >= stable
         if may_have_open_transaction:
@@ -84,8 +88,11 @@ class Isolation:
         if not hidden or hidden[0].start > batch.start:  # the batch itself is not hidden
             self._committed[index] = batch
 
+        bundled_end = self._partitions[index].bundled_end
         for one in hidden:
-            aborted = [offset for offset in lock.attempts if one.start <= offset < one.end]
+            # Compaction may have removed the messages of copied jobs, so for those a gap in the log proves nothing.
+            in_range = [offset for offset in lock.attempts if one.start <= offset < one.end]
+            aborted = [offset for offset in in_range if offset >= bundled_end or batch.start <= offset < batch.end]
             if aborted:
                 self._queue.outcomes.finish(index, aborted)
             await self._drop_waiting(index, one)
@@ -147,8 +154,12 @@ class Isolation:
         return [one for one in ranges if one.start < one.end], window.chunk.next_offset
 
     async def _drop_waiting(self, index: int, aborted: Range) -> None:
-        """Finish the waiting jobs in an aborted range, in steps."""
-        for waiting in self._partitions[index].waiting:
-            while offsets := waiting.offsets_in(*aborted, JOBS_PER_STEP):
+        """Finish the waiting jobs in an aborted range, in steps. Those that may have copies are left to `check`."""
+        jobs = self._partitions[index]
+        for waiting in jobs.waiting:
+            while (start := max(aborted.start, jobs.bundled_end)) < aborted.end:
+                offsets = waiting.offsets_in(start, aborted.end, JOBS_PER_STEP)
+                if not offsets:
+                    break
                 self._queue.outcomes.finish(index, offsets)
                 await asyncio.sleep(0)

@@ -8,6 +8,7 @@ from logmq.broker.queues.lookup.ends import last_end, message_of
 from logmq.broker.queues.lookup.reasons import wait_reason
 from logmq.broker.queues.lookup.states import finished_report, report_of, state_of
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.errors import Damaged, OffsetOutOfRange, UnknownJob
 from logmq.model import Bounds, Format, TopicPartition
@@ -131,6 +132,11 @@ async def _end_of(
 
 async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
     """Whether a record is the marker of a transaction, or belongs to an aborted one that the group does not see."""
+    # Compaction may have removed a message that has a copy, so only its bundle can tell.
+    reader = queue.context.queue_reader
+    if await reader.copied_offsets(id.partition, Range(id.offset, id.offset + 1)):
+        return not queue.settings.reads_uncommitted and bool(await reader.aborted_copies(id.partition, [id.offset]))
+
     # The read leaves out aborted batches, unless it is uncommitted. Only such a read gets past an open transaction.
     uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
     try:

@@ -10,6 +10,7 @@ windows from before useless.
 import asyncio
 from bisect import bisect_left, bisect_right
 from operator import attrgetter
+from typing import Protocol
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.queues.messages.selection import Selection
@@ -34,10 +35,41 @@ _SIZE_PER_JOB = 512
 _first_offset = attrgetter("chunk.first_offset")
 
 
-type _Source = tuple[int, int]
+type Source = tuple[int, int]
 """The id of a topic and the index of a partition."""
-type _Origin = tuple[_Source, int | None]
+type _Origin = tuple[Source, int | None]
 """A partition, and the compaction version that it had before some of its messages were read."""
+
+
+class Reader(Protocol):
+    """Reads messages: a `JobReader` for the whole broker, or a `QueueReader`, which also knows one queue's bundles."""
+
+    idle_turns: asyncio.Semaphore
+    gaps: GapCache
+
+    async def read(self, topic: TopicMetadata, index: int, offset: int, size_max: int, *, uncommitted: bool) -> Window:
+        """Read a chunk of a partition's log from an offset on, and return the window on it."""
+        ...
+
+    async def select(
+        self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int, *, needs_one: bool = True
+    ) -> Selection:
+        """Read the messages at ascending offsets, up to `size_max` bytes."""
+        ...
+
+    async def select_into(
+        self, selection: Selection, topic: TopicMetadata, index: int, offsets: list[int]
+    ) -> Selection:
+        """Add the messages at ascending offsets to an empty selection until it is full, and return the selection."""
+        ...
+
+    def select_cached(self, topic: TopicMetadata, index: int, offsets: list[int], size_max: int) -> Selection | None:
+        """Select the messages at ascending offsets without waiting; None unless all are cached, and fit."""
+        ...
+
+    def keep(self, source: Source, window: Window) -> None:
+        """Cache a window that has all the records of a partition's log in its range."""
+        ...
 
 
 class JobReader:
@@ -53,9 +85,9 @@ class JobReader:
         self._records = logs.records
         self._positions = Positions()
 
-        self._windows: dict[_Source, list[Window]] = {}
+        self._windows: dict[Source, list[Window]] = {}
         """For each partition, the windows in the order of their offsets."""
-        self._sizes: dict[Window, tuple[_Source, int]] = {}
+        self._sizes: dict[Window, tuple[Source, int]] = {}
         """All windows with the size that was counted for them, the least recently used first."""
         self._size = 0
         """The sum of the sizes in `_sizes`."""
@@ -123,7 +155,7 @@ class JobReader:
     async def select_into(
         self, selection: Selection, topic: TopicMetadata, index: int, offsets: list[int]
     ) -> Selection:
-        """Add the messages at ascending offsets to an empty selection until it is full, and return the selection.
+        """Add the messages at ascending offsets to a selection until it is full, and return the selection.
 
         They come from the cache, or else from the log. Offsets without a readable message go to `missing`. Raises: as
         `select`.
@@ -139,6 +171,7 @@ class JobReader:
         start = bounds.log_start_offset  # the cache may still have what was deleted
         selection.log_start_offset = start
 
+        earlier_count = len(selection.found) + len(selection.missing)
         done_count = 0  # how many of `offsets` are found or missing
         read_count = 0
         while done_count < len(offsets) and not selection.is_full:
@@ -160,7 +193,7 @@ class JobReader:
                 stop = bisect_left(offsets, window.chunk.next_offset, done_count)
                 await window.select(offsets[done_count:stop], selection)
                 self.keep(source, window)
-            done_count = len(selection.found) + len(selection.missing)
+            done_count = len(selection.found) + len(selection.missing) - earlier_count
         return selection
 
     async def _read_around(
@@ -194,7 +227,7 @@ class JobReader:
 
     # -- the cache ---------------------------------------------------------------------------------------------------
 
-    def _find(self, source: _Source, offset: int, version: int) -> Window | None:
+    def _find(self, source: Source, offset: int, version: int) -> Window | None:
         """The cached window that has the message at this offset, if any.
 
         A window from another compaction version than `version` is evicted instead, since the message may be gone.
@@ -208,7 +241,7 @@ class JobReader:
             return None
         return windows[number]
 
-    def keep(self, source: _Source, window: Window) -> None:
+    def keep(self, source: Source, window: Window) -> None:
         """Cache a window, or mark a cached one as just used and count its size again. Evicts others if necessary.
 
         The window must have all the records in its range.
@@ -226,7 +259,7 @@ class JobReader:
             least_recently_used = next(iter(self._sizes))
             self._evict(least_recently_used)
 
-    def keep_new(self, source: _Source, window: Window, messages: Selection) -> None:
+    def keep_new(self, source: Source, window: Window, messages: Selection) -> None:
         """Cache the window on some messages that have just been committed. `messages` has all of them."""
         self.keep(source, window)
         self._new = messages

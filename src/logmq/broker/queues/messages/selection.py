@@ -62,6 +62,8 @@ class Selection(Struct):
     """The offsets at which no message could be read. By itself, that does not prove that there is none."""
     compacted: set[int] = set()
     """The missing offsets whose batches were read, and no longer have them."""
+    unproven: set[int] = set()
+    """The missing offsets whose messages may be in a bundle that cannot be read."""
     log_start_offset: int = 0
     """The partition's start when it was read. The messages before it have been deleted."""
     malformed: dict[int, str] = {}
@@ -77,7 +79,15 @@ class Selection(Struct):
 
     def is_deleted(self, offset: int) -> bool:
         """Whether there is evidence that a missing message is gone for good."""
-        return offset < self.log_start_offset or offset in self.compacted
+        return (offset < self.log_start_offset or offset in self.compacted) and offset not in self.unproven
+
+    def clear(self) -> None:
+        """Forget all that has been read, so that the selection can be filled again."""
+        empty = Selection(self.size_max, self.needs_one, keys=self.keys)
+        for name in self.__struct_fields__:
+            setattr(self, name, getattr(empty, name))
+        if self.keys is not None:
+            self.keys.clear()  # the caller has this dictionary too
 
     def fits(self, size: int) -> bool:
         """Whether the selection has room for a message of `size` bytes. With `needs_one`, the first always fits."""

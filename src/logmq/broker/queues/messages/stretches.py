@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Collection
 from typing import NamedTuple
 
-from logmq.broker.queues.messages.reading import JobReader, damaged_range
+from logmq.broker.queues.messages.reading import Reader, damaged_range
 from logmq.broker.queues.messages.window import Window
 from logmq.broker.queues.state.values import Range
 from logmq.broker.topic_logs import TopicLogs
@@ -27,7 +27,7 @@ class Stretch(NamedTuple):
 
 
 async def read_stretch(
-    reader: JobReader, topic: TopicMetadata, index: int, span: Range, *, uncommitted: bool = True
+    reader: Reader, topic: TopicMetadata, index: int, span: Range, *, uncommitted: bool = True
 ) -> Stretch:
     """Read one chunk from the start of `span`, by default including the messages of open transactions.
 
@@ -47,7 +47,7 @@ async def read_stretch(
 
 
 async def read_stretches(
-    reader: JobReader,
+    reader: Reader,
     topic: Callable[[], TopicMetadata],
     index: int,
     span: Range,

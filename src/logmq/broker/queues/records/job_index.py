@@ -31,6 +31,7 @@ from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, UnreadableBatch
 from logmq.limits import JOB_INDEX_BLOCK_COUNT, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord
+from logmq.storage.engine import Chunk
 from logmq.wire.jobs import JobId
 
 _HASH = struct.Struct("<I")
@@ -153,6 +154,7 @@ class JobIndex:
 
         self._queue = queue
         self._logs = queue.context.logs
+        self._reader = queue.context.queue_reader
         self._cache = queue.context.index_tables
         """The tables of recently used blocks, shared by all queues of the broker."""
         self._partition = TopicPartition(log.topic.name, log.partition)
@@ -201,8 +203,9 @@ class JobIndex:
             bounds = self._logs.records.bounds(self._partition)
             # With a sync interval, `add` may have indexed messages that are acknowledged, but not visible yet.
             acknowledged_end = max(bounds.high_watermark, self._logs.acknowledged_end(self._partition))
-            self._fit_to(bounds.log_start_offset, acknowledged_end)
-            start = max(start, bounds.log_start_offset)
+            first_kept = await self._first_kept(bounds.log_start_offset)
+            self._fit_to(first_kept, acknowledged_end)
+            start = max(start, first_kept)
             if start > self._cursor:
                 # Skip the messages that nobody will search for, or that retention has deleted.
                 self._cursor = start
@@ -213,6 +216,17 @@ class JobIndex:
                     await self._close_block()
                 if self._cursor >= bounds.last_stable_offset or not await self._follow():
                     return
+
+    async def _first_kept(self, log_start: int) -> int:
+        """The offset before which every message has been deleted, both from the log and from the queue's bundles."""
+        if self.log.number == RESULTS_LOG:
+            return log_start
+        await self._reader.find_bundles()
+        return self._reader.first_kept(self.log.partition, log_start)
+
+    def _may_have_copies(self, offset: int) -> bool:
+        """Whether the queue's bundles may have messages of this log, from an offset on."""
+        return self.log.number != RESULTS_LOG and self._reader.may_have_copies(self.log.partition, offset)
 
     def _needs_sync(self) -> bool:
         """Whether this is the index of a results topic, and that topic has to be synced before `catch_up` reads it.
@@ -256,15 +270,28 @@ class JobIndex:
         """
         await asyncio.sleep(0)
         try:
-            chunk = await read(self._logs, self._partition, offset, READ_SIZE)
+            chunk, chunk_end = await self._read_chunk(offset)
+            if chunk is None:
+                return chunk_end
             page = await page_of(self.log.topic, chunk, offset, count_max=JOB_INDEX_BLOCK_COUNT, size_max=READ_SIZE)
         except OffsetOutOfRange as error:
             return max(offset, error.log_start_offset)
         except UnreadableBatch as error:
             return error.next_offset
-        messages = [message for message in page.records if message.offset < end]
+        messages = [message for message in page.records if message.offset < min(end, chunk_end)]
         block.add([message.offset for message in messages], list(map(self.log.keys_of, messages)))
-        return page.next_offset
+        return min(page.next_offset, chunk_end)
+
+    async def _read_chunk(self, offset: int) -> tuple[Chunk | None, int]:
+        """Read from the log or a bundle. Returns the chunk, if any, and the offset up to which it counts.
+
+        Raises: OffsetOutOfRange, Damaged, Unavailable.
+        """
+        if self.log.number == RESULTS_LOG:
+            return await read(self._logs, self._partition, offset, READ_SIZE), NEVER
+        rest = Range(offset, NEVER)
+        found = await self._reader.read_merged(self.log.topic, self.log.partition, rest, READ_SIZE, uncommitted=False)
+        return None if found.window is None else found.window.chunk, found.span.end
 
     async def _close_block(self) -> None:
         """Close the open block unless it is empty, and store its table if the log takes tables."""
@@ -400,6 +427,16 @@ class JobIndex:
 
     async def _message_at(self, offset: int) -> BatchRecord | None:
         """The message at an offset; None if it has been deleted. Raises: Damaged, Unavailable."""
+        message = await self._stored_message_at(offset)
+        if message is not None or not self._may_have_copies(offset):
+            return message
+        selection = await self._reader.select(self.log.topic, self.log.partition, [offset], READ_SIZE)
+        if selection.damaged:
+            raise Damaged(str(self._partition), *selection.damaged[0])
+        return selection.records()[offset]
+
+    async def _stored_message_at(self, offset: int) -> BatchRecord | None:
+        """The message at an offset of the log itself, if it has one there. Raises: Damaged, Unavailable."""
         await self._logs.make_visible(self._partition, offset)  # with a sync interval, it may not be synced yet
         try:
             # The size 1 asks for just the batch that has this offset.

@@ -1,7 +1,8 @@
 """Derives a queue's release points: for each partition that it owns, the offset before which it needs no record.
 
     topic                the release point is at
-    the queue's own      the first job that is unfinished, or whose record still needs the job's message
+    the queue's own      the first job that is unfinished, or whose record needs its message, and that has no copy
+    bundles              the first bundle that has not been replaced
     results              the first result that has not expired, or that a child or a duplicate may need
     dead letters         the first letter of a retried job; with `queue.retention.hold.failed`, of any failed job
 
@@ -12,6 +13,7 @@ from functools import partial
 from typing import NamedTuple
 
 from logmq.broker.queue_topics import results_topic
+from logmq.broker.queues.bundles.bundles import Bundles
 from logmq.broker.queues.core.holds import may_delete
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
@@ -40,13 +42,14 @@ class _Expiry(NamedTuple):
 class ReleasePoints:
     """The release points of one queue. Not thread-safe."""
 
-    def __init__(self, queue: Queue, dead_letters: DeadLetters, results: Results) -> None:
+    def __init__(self, queue: Queue, dead_letters: DeadLetters, results: Results, bundles: Bundles) -> None:
         self.retry_count = 0
         """The calls in progress that retry failed jobs. The letters of all failed jobs are needed meanwhile."""
         self._queue = queue
         self._logs = queue.context.logs
         self._dead_letters = dead_letters
         self._results = results
+        self._bundles = bundles
         self._results_topic = results_topic(queue.state.group, queue.state.topic)
         self._expiry = _Expiry(topic_id=0, time_ms=0, offset=0)
         """What `release_results` has last found."""
@@ -122,8 +125,10 @@ class ReleasePoints:
         state = self._queue.state
         points = self._letter_points()
         points[self._results_topic] = {0: self._results_point()}
+        if self._bundles.topic.exists:
+            points[self._bundles.topic.name] = {0: self._bundles.release_point()}
         # For the jobs in `copies`, what their records need of their messages is in memory already.
-        points[state.topic] = state.unrecorded_starts(except_for=self._queue.records.copies)
+        points[state.topic] = state.unrecorded_starts(self._queue.records.copies, self._bundles.copied_ends())
         return points
 
     def _results_point(self) -> int:
@@ -165,7 +170,8 @@ class ReleasePoints:
         partitions: list[TopicPartition] = []
         for name in self._queue.context.registry.written_by(state.group, state.topic):
             topic = self._logs.topics.by_name.get(name)
-            if name != self._results_topic and topic is not None and may_delete(topic):
+            has_letters = name not in {self._results_topic, self._bundles.topic.name}
+            if has_letters and topic is not None and may_delete(topic):
                 partitions += topic.partitions()
         return partitions
 

@@ -7,6 +7,7 @@ import asyncio
 from functools import partial
 from operator import attrgetter
 
+from logmq.broker.queues.bundles.bundles import Bundles
 from logmq.broker.queues.core.demand import Demand
 from logmq.broker.queues.core.prefetch import PrefetchRules
 from logmq.broker.queues.core.queue import Queue
@@ -42,11 +43,12 @@ class ServedQueue:
         self.results = Results(queue, self.dead_letters)
         self.uuids = Uuids(queue, self.results, self.dead_letters)
         self.task_names = TaskNames(queue, self.dead_letters)
+        self.bundles = Bundles(queue)
 
         self.attendance = Attendance(queue)
         self.senders = Senders(queue)
         self.unknown_tasks = UnknownTasks(queue)
-        self.release_points = ReleasePoints(queue, self.dead_letters, self.results)
+        self.release_points = ReleasePoints(queue, self.dead_letters, self.results, self.bundles)
 
         self.loaded_ms = queue.context.clock.now_ms()
         self.history = History(self.loaded_ms)
@@ -85,7 +87,7 @@ class ServedQueue:
         state = queue.state
         # `endings` has the attempts that failed lately, and `trees.by_root` the queue's parts of trees.
         has_data_to_expire = state.endings or state.dedup_ids or state.unmoved_results or state.trees.by_root
-        if has_data_to_expire or queue.problems or self.results.has_size_limit:
+        if has_data_to_expire or queue.problems or self.results.has_size_limit or self.bundles.has_work:
             return False
 
         for jobs in state.partitions.values():

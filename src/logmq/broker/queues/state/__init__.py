@@ -18,6 +18,7 @@ job_list.py          millions of jobs in little memory
 ranked_list.py       ready jobs by priority
 level.py             the order in which the ready jobs of one priority start
 zones.py             the priorities of the messages that were searched
+bundle_places.py     where the copies of old messages are
 trees.py             the counts of the trees that have members in the queue
 tree_ids.py          the deduplication ids of their members
 lone_roots.py        the trees that have only an unfinished root, in little memory

@@ -12,6 +12,7 @@ from logmq.broker.queues.state.summary import SummaryUpdate
 from logmq.broker.queues.state.values import (
     Anchor,
     Block,
+    BundlePlace,
     Destination,
     Ending,
     Failure,
@@ -56,7 +57,9 @@ class Sought(_Change, frozen=True, tag=3):
     offset: int
     version: int
     keeps_earlier: bool = False
-    """Whether unfinished jobs before the offset stay."""
+    """Whether unfinished jobs before the offset stay, since the messages from there on have been lost."""
+    keeps_copied: bool = False
+    """Whether those jobs stay since their messages are only in bundles, and cannot be read from the topic again."""
 
 
 class Locked(_Change, frozen=True, tag=5):
@@ -224,6 +227,22 @@ class LettersCopied(PartitionNote, frozen=True):
 
     letters: tuple[Destination, dict[int, int]]
     """The offset of each copy, by the offset of its job."""
+
+
+class MessagesCopied(PartitionNote, frozen=True):
+    """In a range of offsets, these bundles take the place of the earlier ones."""
+
+    replaced: Range
+    bundles: list[BundlePlace]
+    copied_end: int
+    """The new value of `PartitionState.copied_end`."""
+
+
+class BundlesNoted(QueueNote, frozen=True):
+    """The queue has new values for the fields of `QueueState` with these names."""
+
+    bundles_end: int
+    outdated_bundles_end: int
 
 
 class Paused(QueueNote, frozen=True):

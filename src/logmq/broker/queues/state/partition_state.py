@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from operator import attrgetter
 
+from logmq.broker.queues.state.bundle_places import BundlePlaces
 from logmq.broker.queues.state.facts import JobFacts, Lifetime
 from logmq.broker.queues.state.job_list import NEVER, Columns, DueList, JobList
 from logmq.broker.queues.state.level import Level
@@ -33,8 +34,10 @@ class PartitionState(JobFacts):
         "_other_facts",
         "anchors",
         "blocked",
+        "bundles",
         "buried",
         "cancelled",
+        "copied_end",
         "cursor",
         "delayed",
         "failed",
@@ -86,6 +89,11 @@ class PartitionState(JobFacts):
         self.revived: defaultdict[Destination, JobList] = defaultdict(JobList)
         """The dead letters of jobs that were sent back, and so are also in another collection. They stand in for
         messages that the topic no longer has."""
+
+        self.bundles: BundlePlaces = ()
+        """Where the copies of old messages are. Each change makes a new tuple, by which a reader notices it."""
+        self.copied_end = 0
+        """The topic need not keep a message before this offset, since all that are needed are in `bundles`."""
 
         # `take_out` and `forget` need these collections of facts for every job, so they are looked up only once.
         self._failure_facts = self.facts_lasting(Lifetime.WHILE_FAILED)
@@ -244,16 +252,31 @@ class PartitionState(JobFacts):
             append_zone(self.zones, zone)
         self.zones = zones_within(self.zones, [*self.gaps, (self.cursor, NEVER)])
 
-    def start_offset(self) -> int:
+    @property
+    def first_unread(self) -> int:
+        """The offset before which the queue has read every message."""
+        return self.gaps[0].start if self.gaps else self.cursor
+
+    @property
+    def bundled_end(self) -> int:
+        """The offset from which no message has a copy in a bundle."""
+        return self.bundles[-1].end if self.bundles else 0
+
+    @property
+    def without_letters(self) -> list[JobList]:
+        """The lists of the buried jobs whose dead letters are lost."""
+        return [jobs for destination, jobs in self.buried.items() if destination.is_lost]
+
+    def start_offset(self, copied_end: int = 0) -> int:
         """The offset of the first message that the queue still needs: that of an unfinished job, or an unread one.
 
-        A buried job needs its message only if its dead letter is lost.
+        The unfinished jobs before `copied_end` do not count. A buried job needs its message only if its dead letter is
+        lost. Such a job always counts, since it may have had its letter when the others were copied.
         """
-        without_letters = [jobs for destination, jobs in self.buried.items() if destination.is_lost]
-        firsts = [jobs.first_offset() for jobs in (*self.waiting, *without_letters)]
-        if self.gaps:
-            firsts.append(self.gaps[0].start)
-        return min(self.cursor, *firsts, min(self.running, default=NEVER), min(self.failed, default=NEVER))
+        firsts = [jobs.first_offset(copied_end) for jobs in self.waiting]
+        firsts += [jobs.first_offset() for jobs in self.without_letters]
+        firsts += [offset for offset in (*self.running, *self.failed) if offset >= copied_end]
+        return min(self.first_unread, *firsts)
 
     def take_out(self, offsets: list[int]) -> None:
         """Remove jobs from whichever collection has them, and running jobs from their locks too.
@@ -324,6 +347,9 @@ class PartitionState(JobFacts):
 
         Jobs with conditions go to the gate instead.
         """
+        # Buried jobs are not copied, so the topic has to keep their messages again.
+        self.copied_end = min([self.copied_end, *offsets[:1]])
+
         # Move the kept facts back, such as from `dead_priorities` to `priorities`.
         for job_list, counterpart in self.buried_counterparts:
             job_list.add(counterpart.pop(offsets))

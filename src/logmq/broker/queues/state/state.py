@@ -8,12 +8,14 @@ In the methods, `index` is the number of a partition, and `jobs` is that partiti
 """
 
 from collections import OrderedDict, defaultdict
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from logmq.broker.queues.state.bundle_places import replace_places
 from logmq.broker.queues.state.changes import (
     AttemptsEnded,
+    BundlesNoted,
     Buried,
     Change,
     Created,
@@ -25,6 +27,7 @@ from logmq.broker.queues.state.changes import (
     KeysPaused,
     LettersCopied,
     Locked,
+    MessagesCopied,
     MessagesRead,
     Moving,
     PartitionNote,
@@ -53,6 +56,7 @@ from logmq.broker.queues.state.values import (
     Block,
     Destination,
     Ending,
+    JobEnd,
     JobResult,
     Lock,
     Move,
@@ -124,6 +128,11 @@ class QueueState:
         """The index that finds jobs by uuid or id: the blocks of each `Block.log`, in ascending order."""
         self.summary = Summary()
 
+        self.bundles_end = 0
+        """The offset in the topic of bundles up to which the state knows every bundle. A load reads the others."""
+        self.outdated_bundles_end = 0
+        """The bundles before this offset may have deleted messages, and so are replaced before they expire."""
+
     def result_key(self, id: JobId) -> bytes:
         """The key of a job's result in the results topic: the job's id and the queue's version.
 
@@ -141,24 +150,32 @@ class QueueState:
         key = self.result_key(id)
         return key, key + b"!"
 
-    def unrecorded_starts(self, except_for: Container[Place] = ()) -> dict[int, int]:
+    def unrecorded_starts(
+        self, except_for: Container[Place] = (), copied_ends: Mapping[int, int] | None = None
+    ) -> dict[int, int]:
         """For each partition, the offset of the first job that has no record in the results topic yet.
 
         That is the first unfinished or unread job, or an earlier job whose record is still in `unmoved_results`. The
-        unmoved records of the jobs in `except_for` are ignored.
+        unmoved records of the jobs in `except_for` are ignored, and so are the jobs before `copied_ends`.
         """
-        starts = {index: jobs.start_offset() for index, jobs in self.partitions.items()}
-        for unmoved in self.unmoved_results.values():
-            record = unmoved.end
-            # Skip a result without a record. Also skip a worker's report of a run, since that job has had a record
-            # since its acknowledgement.
-            if record is None or record.reported_finish_ms is not None:
-                continue
+        ends = copied_ends or {}
+        starts = {index: jobs.start_offset(ends.get(index, 0)) for index, jobs in self.partitions.items()}
+        for record in self.unmoved_records():
             index = record.partition
             offset = record.offsets[0]  # the first of the jobs that share this record
+            if offset < (end := ends.get(index, 0)):
+                offset = next((one for one in record.offsets if one >= end), NEVER)
             if offset < starts.get(index, 0) and (index, offset) not in except_for:
                 starts[index] = offset
         return starts
+
+    def unmoved_records(self) -> Iterator[JobEnd]:
+        """The records that have yet to be completed from the messages of their jobs.
+
+        A worker's report of a run is not among them, since that job has had a record since its acknowledgement.
+        """
+        records = (unmoved.end for unmoved in self.unmoved_results.values())
+        return (record for record in records if record is not None and record.reported_finish_ms is None)
 
     def cursor_of(self, index: int) -> int:
         """The offset from which a partition has not been read."""
@@ -231,7 +248,7 @@ class QueueState:
                 self._note(change)
 
     def _apply_partition_note(self, jobs: PartitionState, change: PartitionNote) -> None:
-        """Apply a change that moves no job: failed attempts, facts, a search for priorities, or copied letters."""
+        """Apply a change that moves no job: failed attempts, facts, a search for priorities, or copies."""
         match change:
             case AttemptsEnded():
                 self._add_endings(change.endings)
@@ -241,6 +258,9 @@ class QueueState:
                 jobs.update_zones(change.zones)
             case LettersCopied():
                 self._refer_to_copies(jobs, *change.letters)
+            case MessagesCopied():
+                jobs.bundles = replace_places(jobs.bundles, change.replaced, change.bundles)
+                jobs.copied_end = change.copied_end
 
     def _refer_to_copies(self, jobs: PartitionState, destination: Destination, copies: dict[int, int]) -> None:
         """Update the offsets of the dead letters of buried and revived jobs, after those letters have been copied.
@@ -278,8 +298,10 @@ class QueueState:
             case ErrorsKept():
                 self._note_errors(change.errors)
             case SnoozesKept():
-                for id, reason in change.reasons:
-                    self._note_snooze(id, reason)
+                self._note_snoozes(change.reasons)
+            case BundlesNoted():
+                self.bundles_end = change.bundles_end
+                self.outdated_bundles_end = change.outdated_bundles_end
 
     def _set_key_pauses(self, ends_ms: dict[int, int]) -> None:
         """Note until when some keys are paused. The end 0 removes a pause."""
@@ -481,6 +503,11 @@ class QueueState:
         if len(self.errors) > JOB_ERRORS_KEPT_MAX:
             del self.errors[next(iter(self.errors))]
 
+    def _note_snoozes(self, reasons: Iterable[tuple[JobId, str]]) -> None:
+        """Remember why each of some jobs was snoozed."""
+        for id, reason in reasons:
+            self._note_snooze(id, reason)
+
     def _note_snooze(self, id: JobId, reason: str) -> None:
         """Remember why a job was snoozed, and forget the oldest reason beyond `JOB_SNOOZE_REASONS_KEPT_MAX`."""
         self.snooze_reasons[id] = reason
@@ -549,9 +576,12 @@ class QueueState:
         """Set a partition's cursor, and forget the jobs from there on, whose messages are then read as new jobs.
 
         In an ordinary seek, the waiting and running jobs before the cursor are dropped too. With `keeps_earlier`, the
-        messages from the cursor on have been lost, and the earlier jobs stay.
+        messages from the cursor on have been lost, and the earlier jobs stay, as they do with `keeps_copied`.
+
+        No bundle is dropped. The copies from the cursor on stand in for the messages that the topic no longer has.
         """
-        drop_from = change.offset if change.keeps_earlier else 0  # the first job that may be dropped
+        keeps_earlier = change.keeps_earlier or change.keeps_copied
+        drop_from = change.offset if keeps_earlier else 0  # the first job that may be dropped
         self._drop_jobs(jobs, change, drop_from)
         self._forget_reasons(change.partition, drop_from)
 
@@ -570,6 +600,7 @@ class QueueState:
         jobs.gaps = jobs.gaps_without(drop_from, NEVER)
         jobs.anchors = [anchor for anchor in jobs.anchors if anchor.offset < change.offset]
         jobs.cursor = change.offset
+        jobs.copied_end = min(jobs.copied_end, change.offset)  # the jobs that had finished have no copies
         jobs.zones = []  # the unread messages are searched for priorities again
         self.version = change.version
 

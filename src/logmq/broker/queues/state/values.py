@@ -148,6 +148,20 @@ class Block(Struct, frozen=True, array_like=True, gc=False):
     """Parts of the two ranges in which it has no uuids or no ids. See records/key_ranges.py."""
 
 
+class BundlePlace(Struct, frozen=True, array_like=True, gc=False):
+    """Where the copies of the old messages in `[start, end)` of a partition are. See messages/bundle.py."""
+
+    start: int
+    end: int
+    """The bundle may have messages outside this range too, which have been deleted or copied again."""
+    offset: int
+    """The offset of the bundle in the queue's topic of bundles."""
+    checksum: int
+    """Tells the bundle from another at the same offset, as after the topic's files were replaced."""
+    time_ms: int
+    """When the bundle was written."""
+
+
 class PartitionEnd(NamedTuple):
     """Where a partition has ended at some time."""
 

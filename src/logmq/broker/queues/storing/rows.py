@@ -14,11 +14,13 @@ from msgspec.structs import astuple
 
 from logmq.broker.queues.state.changes import (
     AttemptsEnded,
+    BundlesNoted,
     ErrorsKept,
     FactsSet,
     Indexed,
     KeysPaused,
     LettersCopied,
+    MessagesCopied,
     MessagesRead,
     PartitionNote,
     Paused,
@@ -35,7 +37,17 @@ from logmq.broker.queues.state.changes import (
 from logmq.broker.queues.state.facts import ROW_FACTS
 from logmq.broker.queues.state.runs import Bookmark
 from logmq.broker.queues.state.summary import SummaryUpdate
-from logmq.broker.queues.state.values import Anchor, Block, Destination, Ending, Failure, Range, SettingsCopy, TreePart
+from logmq.broker.queues.state.values import (
+    Anchor,
+    Block,
+    BundlePlace,
+    Destination,
+    Ending,
+    Failure,
+    Range,
+    SettingsCopy,
+    TreePart,
+)
 from logmq.broker.queues.state.zones import Zone
 from logmq.wire.jobs import JobId
 
@@ -102,12 +114,19 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     expired_tree_ids: list[str] = []
     expired_trees: list[str] = []
     key_pauses: dict[int, int] = {}
+    bundled_range: Range | None = None
+    bundles: list[BundlePlace] = []
+    copied_end: int = 0
+    bundles_end: int = 0
+    outdated_bundles_end: int = 0
 
 
 _NOTE_FIELDS: dict[type[Untagged], tuple[str, ...]] = {
     AttemptsEnded: ("endings",),
     Searched: ("zones",),
     LettersCopied: ("copied_letters",),
+    MessagesCopied: ("bundled_range", "bundles", "copied_end"),
+    BundlesNoted: ("bundles_end", "outdated_bundles_end"),
     Paused: ("is_paused",),
     KeysPaused: ("key_pauses",),
     SettingsCopied: ("settings",),

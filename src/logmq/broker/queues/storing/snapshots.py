@@ -15,6 +15,7 @@ from itertools import batched, chain
 from msgspec.structs import replace
 
 from logmq.broker.queues.state.changes import (
+    BundlesNoted,
     Buried,
     Created,
     ErrorsKept,
@@ -23,6 +24,7 @@ from logmq.broker.queues.state.changes import (
     Indexed,
     KeysPaused,
     Locked,
+    MessagesCopied,
     MessagesRead,
     Moving,
     Paused,
@@ -39,13 +41,14 @@ from logmq.broker.queues.state.job_list import packed_offsets
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.state import QueueState
 from logmq.broker.queues.state.summary import Summary, SummaryUpdate
-from logmq.broker.queues.state.values import in_pieces
+from logmq.broker.queues.state.values import Range, in_pieces
 from logmq.broker.queues.storing.rows import Scanned, row_of
 from logmq.wire.jobs import JobId
 
 _ERRORS_PER_ROW = 50
 _SNOOZE_REASONS_PER_ROW = 250
 _BLOCKS_PER_ROW = 500
+_BUNDLES_PER_ROW = 500
 _TREES_PER_ROW = 500
 _SUMMARY_ENTRIES_PER_ROW = 200
 
@@ -147,7 +150,7 @@ def _rows_of_queue(state: QueueState) -> Iterator[Scanned]:
 
 
 def _details_of(state: QueueState) -> list[Untagged]:
-    """The changes that rebuild the errors and snooze reasons of jobs, the job indexes, and `duplicates_start`."""
+    """The changes that rebuild the errors and snooze reasons of jobs, the job indexes, and offsets in other topics."""
     number = state.number
     errors = [(id, error) for id, error in state.errors.items() if _is_unfinished(state, id)]
     snoozed = list(state.snooze_reasons.items())
@@ -162,6 +165,8 @@ def _details_of(state: QueueState) -> list[Untagged]:
         details.append(Indexed(number, blocks[start : start + _BLOCKS_PER_ROW]))
     if state.duplicates_start:
         details.append(ResultsMoved(number, keys=[], duplicates_start=state.duplicates_start))
+    if state.bundles_end:
+        details.append(BundlesNoted(number, state.bundles_end, state.outdated_bundles_end))
     return details
 
 
@@ -226,4 +231,15 @@ def _rows_of_lists(number: int, index: int, jobs: PartitionState) -> Iterator[Sc
         (messages_read(ready=piece) for piece in ready),
         (messages_read(delayed=piece) for piece in delayed),
         (messages_read(delayed=piece, gated=packed_offsets(piece)) for piece in gated),  # gated jobs count as delayed
+        _copies_of(number, index, jobs),
     )
+
+
+def _copies_of(number: int, index: int, jobs: PartitionState) -> list[MessagesCopied]:
+    """The changes that rebuild the places of a partition's bundles, and its `copied_end`."""
+    if not jobs.bundles:
+        return [MessagesCopied(number, index, Range(0, 0), [], jobs.copied_end)] if jobs.copied_end else []
+    return [
+        MessagesCopied(number, index, Range(some[0].start, some[-1].end), list(some), jobs.copied_end)
+        for some in batched(jobs.bundles, _BUNDLES_PER_ROW, strict=False)
+    ]

@@ -7,7 +7,7 @@ topic in that role.
 from collections.abc import Iterable
 
 from logmq.broker.broker import BrokerCore
-from logmq.broker.queue_topics import automatic_letter_topic, results_topic
+from logmq.broker.queue_topics import automatic_letter_topic, bundles_topic, results_topic
 from logmq.broker.queues.operations.pending_work import OutcomeTopics
 from logmq.config.groups import AUTOMATIC, is_task_queue, queue_settings
 from logmq.runtime.turns import in_turns
@@ -26,6 +26,7 @@ async def topic_roles(broker: BrokerCore, groups: Iterable[str]) -> dict[str, To
     queues = [(group, topic, entry) for group in groups for topic, entry in registry.of_group(group).items()]
     async for group, topic, entry in in_turns(queues):
         roles[results_topic(group, topic)] = "results"
+        roles[bundles_topic(group, topic)] = "bookkeeping"
         settings = queue_settings(broker.groups.settings.own(group), broker.config, kafka_only=entry.kafka_only)
         if settings.dead_letter_topic == AUTOMATIC:
             roles[automatic_letter_topic(group, topic, is_unique=entry.has_unique_name)] = "failed_jobs"

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from logmq.config import Config
 from logmq.limits import JOURNAL_FIRST_FILE_SIZE, MIB, OPEN_FILES_MAX, WORK_THREADS
-from logmq.model import INTERNAL_TOPICS, TopicMetadata, TopicPartition
+from logmq.model import TopicMetadata, TopicPartition, is_internal
 from logmq.records.codec import CODECS
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.threads import ThreadPool
@@ -216,7 +216,7 @@ def select(point: Point, topics: Collection[str]) -> dict[TopicPartition, Stored
             question = did_you_mean(topic, {one.topic for one in logs})
             advice = question or "if it was deleted, choose a time before that with --until"
             raise BackupError(f"the backup has no topic {topic!r} at {show_time(point.time_ms)}; {advice}")
-    return {one: log for one, log in logs.items() if not topics or one.topic in topics or one.topic in INTERNAL_TOPICS}
+    return {one: log for one, log in logs.items() if not topics or one.topic in topics or is_internal(one.topic)}
 
 
 def size_of(logs: Mapping[TopicPartition, StoredLog]) -> int:

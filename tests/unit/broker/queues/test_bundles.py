@@ -330,6 +330,8 @@ async def test_a_retried_job_among_copied_ones_holds_its_message_until_that_is_c
     await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 1)])
     assert served(rig).release_points.get()[TOPIC] == {0: 1}
     await make_pass(rig)
+    await asyncio.sleep(RETENTION_S + 1)
+    await make_pass(rig)
     assert (await copies(rig))[-1] == [b"a", b"b", b"c"]
     await rig.broker.queues.delete("slow")
     await rig.broker.drop_topic(DEAD)

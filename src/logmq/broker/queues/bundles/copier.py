@@ -14,7 +14,7 @@ from logmq.broker.queues.bundles.topic import BundlesTopic
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.messages.bundle import Bundle
 from logmq.broker.queues.messages.selection import Selection
-from logmq.broker.queues.state.bundle_places import place_from
+from logmq.broker.queues.state.bundle_places import BundlePlaces, place_from
 from logmq.broker.queues.state.changes import BundlesNoted, MessagesCopied
 from logmq.broker.queues.state.values import BundlePlace, Range
 from logmq.errors import Damaged, Unavailable
@@ -48,12 +48,8 @@ class Copier:
 
         Raises: Damaged, after all readable bundles have been renewed; DiskFull, Unavailable.
         """
-        expired_ms = self._queue.context.clock.now_ms() - self._topic.retention_ms
-
-        def is_due(place: BundlePlace) -> bool:
-            return place.time_ms <= expired_ms or place.offset < self._state.outdated_bundles_end
-
         jobs = self._state.partitions[index]
+        expired_ms = self._queue.context.clock.now_ms() - self._topic.retention_ms
         if not self._queue.may_hold:  # the queue lets retention delete its jobs
             for place in jobs.bundles:
                 if place.time_ms <= expired_ms:
@@ -61,18 +57,31 @@ class Copier:
                     self._replace(index, Range(place.start, place.end), [], copied_end=copied_end)
 
         damage = None
-        neighbors = [list(places) for are_due, places in groupby(jobs.bundles, is_due) if are_due]
-        for places in neighbors:  # these are merged, so that small bundles do not stay small
-            start = places[0].start
-            while start < places[-1].end:
+        for span in self._ranges_to_renew(jobs.bundles, expired_ms):
+            start, end = span
+            while start < end:
                 try:
-                    start = await self._step(index, Range(start, places[-1].end), is_renewal=True)
+                    start = await self._step(index, Range(start, end), is_renewal=True)
                 except Damaged as error:  # that bundle keeps its place, in case its file is put back
                     damage = error
                     start = max(start + 1, error.next_offset)
                 await asyncio.sleep(0)
         if damage is not None:
             raise damage
+
+    def _ranges_to_renew(self, places: BundlePlaces, expired_ms: int) -> list[Range]:
+        """The ranges of the expired and outdated bundles, together with their neighbors that are past half their life.
+
+        Each pass writes its own bundles, which may be small. Without those neighbors, they would never be merged.
+        """
+        outdated_end = self._state.outdated_bundles_end
+        aging_ms = expired_ms + self._topic.retention_ms // 2
+        ranges = []
+        for _, group in groupby(places, lambda place: place.time_ms <= aging_ms or place.offset < outdated_end):
+            neighbors = list(group)
+            if any(place.time_ms <= expired_ms or place.offset < outdated_end for place in neighbors):
+                ranges.append(Range(neighbors[0].start, neighbors[-1].end))
+        return ranges
 
     async def _step(self, index: int, span: Range, *, is_renewal: bool) -> int:
         """Write a bundle for the start of a range, unless none is needed. Returns the offset from which to go on.

@@ -196,16 +196,16 @@ class History:
             assert contents(await load(Store(rows))) in self.states[confirmed:], list(map(decode_row, rows))
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("trouble", ["none", "failed writes", "changes without rows", "protocol 4"])
 def test_a_crash_at_any_row_keeps_all_confirmed_changes(
     seed: int, trouble: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 1000)
     random, store = Random(seed), Store()
 
     async def test() -> None:
         (await filled(store, 4)).close()
+        monkeypatch.setattr(state_log, "QUEUE_LOG_SIZE_MIN", 1000)  # only now, so that the first log has no snapshot
         log = await load(store, may_interleave=trouble != "protocol 4")
         history = History(log, store, random)
         store.fails = lambda: trouble == "failed writes" and random.random() < 0.02

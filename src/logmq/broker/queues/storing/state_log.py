@@ -548,6 +548,10 @@ class StateLog:
                 piece = []
             else:
                 await asyncio.sleep(0)
+            # A `rewrite` drops the pending changes, without which the queues would end up at different moments.
+            if self._needs_snapshot and rows[-1] != _encode(SnapshotEnd()):
+                await self._write_exclusive_snapshot()
+                return
         if piece:
             stored_pieces.append(await self._append(piece))
 

@@ -32,6 +32,7 @@ from logmq.broker.queues.state.values import BundlePlace
 from logmq.config import SyncMode
 from logmq.model import QUEUES_TOPIC, Format
 from logmq.storage.local.names import META
+from logmq.wire.job_records import new_uuid
 from logmq.wire.jobs import JobId
 
 Files = Mapping[str, bytes]
@@ -280,3 +281,18 @@ async def test_a_queue_without_its_state_waits_for_unreadable_bundles(rig: Singl
 
     await rig.restart_on(with_others(await rig.files(), BUNDLES, files))
     assert await work(rig) == [b"old job"]
+
+
+@on_one_broker
+async def test_an_ended_job_is_found_by_its_uuid_while_its_record_cannot_be_stored(rig: SingleRig) -> None:
+    """Retention deletes its message then, and no older job keeps that any more."""
+    await create(rig)
+    await rig.configure(queue_job_records=True)
+    uuid = new_uuid(rig.clock.now_ms())
+    await rig.send(b'{"task": "mail", "id": "%s"}' % uuid.encode())
+    (job,) = await rig.take()
+    rig.faults.refusals = 1000
+    await rig.ack(job, json=b"1")
+    await age(rig)
+    assert await is_empty(rig)
+    assert await rig.broker.queues.locate(GROUP, [TOPIC], uuid) == (TOPIC, job.id)

@@ -109,7 +109,7 @@ class UuidLookup:
         for served in self._queues:
             yield self._by_record, served
             yield self._by_message, served
-        for step in (self._by_letter, self._by_unsynced_message, self._by_new_record):
+        for step in (self._by_letter, self._by_kept_uuid, self._by_unsynced_message, self._by_new_record):
             for served in self._queues:
                 yield step, served
 
@@ -172,6 +172,14 @@ class UuidLookup:
             uuid = None if end.record is None else end.record.uuid
             if uuid is not None and uuid in uuids:
                 found.setdefault(uuid, Trace(served, id, uuid))
+        return found
+
+    async def _by_kept_uuid(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:
+        """Find ended jobs whose records cannot be moved, as on a full disk, and whose messages may be gone."""
+        found = {}
+        for id, kept in served.queue.records.copies.items():
+            if kept is not None and kept.uuid is not None and kept.uuid in uuids:
+                found[kept.uuid] = Trace(served, JobId(*id), kept.uuid, kept.task)
         return found
 
     async def _by_unsynced_message(self, served: ServedQueue, uuids: set[str]) -> dict[str, Trace]:

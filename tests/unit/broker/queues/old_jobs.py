@@ -4,28 +4,27 @@ import asyncio
 from typing import Any
 
 import pytest
-from tests.unit.broker.queues.rig import GROUP, TOPIC, ClusterRig, Rig
+from tests.unit.broker.queues.rig import GROUP, TOPIC, ClusterRig, Rig, SingleRig
 
 from logmq.broker.queue_topics import bundles_topic
-from logmq.broker.queues.bundles import copier, topic
+from logmq.broker.queues.bundles import copier
 from logmq.broker.queues.messages import bundle_cache
 from logmq.broker.queues.messages.bundle import decode_bundle
 from logmq.broker.queues.serving.served import ServedQueue
+from logmq.config.quantities import DAY
 from logmq.model import Bounds, Format, TopicPartition
 from logmq.wire.jobs import JobId, Outcome, records_of
 
 BUNDLES = bundles_topic(GROUP, TOPIC)
 PARTITION = TopicPartition(TOPIC, 0)
 RETENTION_S = 3
-HOUR_MS = 3_600_000
 
 both_formats = pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN], ids=["batch", "plain"])
 
 
 def use_small_bundles(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Bundles have three messages, expire as soon as their queue's messages are old, and are hardly cached."""
+    """Bundles have three messages, and are hardly cached."""
     monkeypatch.setattr(copier, "BUNDLE_COUNT_MAX", 3)
-    monkeypatch.setattr(topic, "BUNDLE_RETENTION_MIN_MS", 1000)
     monkeypatch.setattr(bundle_cache, "BUNDLE_CACHE_SIZE", 0)
 
 
@@ -48,7 +47,7 @@ async def create(rig: Rig, format: Format = Format.BATCH, **settings: Any) -> No
 async def leave(rig: Rig, *values: bytes, partition: int = 0, **options: Any) -> list[int]:
     """Send messages in one batch, finish those that begin with `done`, and return the offsets of the others.
 
-    Those are put off for an hour.
+    Those are put off for a day.
     """
     await rig.send(*values, partition=partition, **options)
     jobs = await rig.take(10_000, partitions=[partition])
@@ -57,7 +56,7 @@ async def leave(rig: Rig, *values: bytes, partition: int = 0, **options: Any) ->
     if done:
         await rig.ack(*done)
     if left:
-        await rig.ack(*left, outcome=Outcome.RETURN, duration_ms=HOUR_MS)
+        await rig.ack(*left, outcome=Outcome.RETURN, duration_ms=DAY)
     return [job.id.offset for job in left]
 
 
@@ -70,6 +69,12 @@ async def age(rig: Rig) -> None:
     await asyncio.sleep(RETENTION_S + 1)
     await make_pass(rig)
     await rig.maintain(14 if isinstance(rig, ClusterRig) else 4)
+
+
+async def expire_bundles(rig: SingleRig) -> None:
+    """Let all bundles expire, make a pass, and give retention the time to delete those that are replaced."""
+    skip(3601)
+    await age(rig)
 
 
 async def bounds(rig: Rig, name: str = TOPIC, index: int = 0) -> Bounds:

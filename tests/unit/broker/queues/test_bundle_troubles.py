@@ -12,13 +12,16 @@ from tests.unit.broker.queues.old_jobs import (
     age,
     both_formats,
     bounds,
+    copies,
     create,
+    expire_bundles,
     hurry,
     is_empty,
     leave,
     make_pass,
     problems,
     served,
+    skip,
     use_small_bundles,
     work,
 )
@@ -72,13 +75,10 @@ async def test_nothing_is_released_if_the_disk_fills_during_a_copy(
         await age(rig)
     append = BundlesTopic.append
     monkeypatch.setattr(BundlesTopic, "append", append_and_fill)
-    held = BUNDLES if is_renewal else TOPIC
-    await age(rig)
+    await expire_bundles(rig)
     assert rig.faults.is_full
-    start = (await bounds(rig, held)).log_start_offset
     await rig.maintain(6)
-    assert (await bounds(rig, held)).log_start_offset == start < (await bounds(rig, held)).high_watermark
-    assert is_renewal or start == 0
+    assert (await bounds(rig, BUNDLES if is_renewal else TOPIC)).log_start_offset == 0
 
     monkeypatch.setattr(BundlesTopic, "append", append)
     await rig.restart(crash=True)
@@ -92,6 +92,7 @@ async def test_a_bundle_lacks_no_job_whose_end_a_crash_can_undo(
     rig: SingleRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def append_and_stop(self: BundlesTopic, bundle: Bundle) -> BundlePlace:
+        assert end_is_stored == [None]
         place = await append(self, bundle)
         rig.faults.is_full = True
         return place
@@ -99,11 +100,15 @@ async def test_a_bundle_lacks_no_job_whose_end_a_crash_can_undo(
     await create(rig)
     await leave(rig, b"a", b"b", b"c", b"done")
     await age(rig)
-    await asyncio.sleep(RETENTION_S)
+    skip(3601)
     append = BundlesTopic.append
     monkeypatch.setattr(BundlesTopic, "append", append_and_stop)
+    rig.faults.delay_s = 2
     served(rig).queue.outcomes.finish(0, [1])  # only in memory
+    end_is_stored = []
+    served(rig).queue.log.when_stored(end_is_stored.append, may_wait=True)
     await make_pass(rig)
+    assert rig.faults.is_full
 
     monkeypatch.setattr(BundlesTopic, "append", append)
     await rig.restart(crash=True)
@@ -119,6 +124,9 @@ async def test_a_bundle_is_synced_despite_a_sync_interval(rig: SingleRig) -> Non
     await rig.send(b"a", b"done")
     await rig.broker.sync_acknowledged([PARTITION])
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)])
+    await asyncio.sleep(RETENTION_S + 1)
+    await make_pass(rig)
+    assert await copies(rig) == [[b"a"]]  # readers see only what is synced
     await age(rig)
     assert await is_empty(rig)
     await rig.restart(crash=True)
@@ -135,10 +143,10 @@ async def test_a_queue_that_has_lost_its_state_finds_its_bundles(rig: SingleRig,
     await leave(rig, b"done", b"a", b"done", b"b", b"c", b"d", b"done")
     await leave(rig, b"done", partition=1)
     await age(rig)
-    await age(rig)
+    await expire_bundles(rig)
     await rig.send(b"new")
     await rig.restart_on(with_others(await rig.files(), QUEUES_TOPIC, {}))
-    await age(rig)
+    await expire_bundles(rig)
     assert await work(rig) == [b"a", b"b", b"c", b"d", b"new"]
     assert (await rig.report()).counters.lost == 0
 
@@ -172,7 +180,7 @@ async def test_an_older_state_finds_the_later_bundles(rig: SingleRig) -> None:
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 0)])
     await leave(rig, b"c", b"done")
     await age(rig)
-    await age(rig)
+    await expire_bundles(rig)
     assert await is_empty(rig)
 
     await rig.restart_on(with_others(await rig.files(), QUEUES_TOPIC, older))
@@ -181,13 +189,16 @@ async def test_an_older_state_finds_the_later_bundles(rig: SingleRig) -> None:
     assert await rig.counts() == (0, 0, 0, 0)
 
 
+@pytest.mark.parametrize("has_state", [True, False])
 @on_one_broker
-async def test_copied_jobs_outlast_the_loss_of_meta(rig: SingleRig) -> None:
+async def test_copied_jobs_outlast_the_loss_of_meta(rig: SingleRig, has_state: bool) -> None:
     await create(rig)
     await leave(rig, b"a", b"done")
     await age(rig)
-    await rig.restart_on(logs_alone(await rig.files()))
-    await age(rig)
+    files = logs_alone(await rig.files())
+    await rig.restart_on(files if has_state else without(files, QUEUES_TOPIC))
+    await rig.broker.queues.open(GROUP, TOPIC)
+    await expire_bundles(rig)
     assert await work(rig) == [b"a"]
 
 
@@ -203,7 +214,7 @@ async def restart_on_an_older_topic(rig: SingleRig) -> Files:
     await age(rig)
     await rig.restart_on(with_others(latest := await rig.files(), TOPIC, older))
     assert "jobs are missing" in await problems(rig)
-    await age(rig)
+    await expire_bundles(rig)
     return latest
 
 
@@ -243,7 +254,7 @@ async def test_an_unreadable_bundle_ends_no_job(rig: SingleRig, loss: str) -> No
     await rig.send(b"new")
     assert await work(rig) == [b"new"]
     for _ in range(2):
-        await age(rig)
+        await expire_bundles(rig)
         assert f"or its copy in topic {BUNDLES}, is missing or damaged from offset 0 to 1" in await problems(rig)
     assert await work(rig) == []
     assert await rig.counts() == (1, 0, 0, 0)

@@ -14,6 +14,7 @@ from tests.unit.broker.queues.old_jobs import (
     bounds,
     copies,
     create,
+    expire_bundles,
     hurry,
     is_empty,
     leave,
@@ -212,14 +213,14 @@ async def test_nothing_is_copied_during_a_rolling_upgrade(rig: Rig, monkeypatch:
 
 
 @on_one_broker
-async def test_a_queue_without_a_hold_copies_nothing_and_lets_its_copies_expire(rig: Rig) -> None:
+async def test_a_queue_without_a_hold_copies_nothing_and_lets_its_copies_expire(rig: SingleRig) -> None:
     await create(rig)
     await leave(rig, b"a", b"done")
     await age(rig)
     await rig.configure(queue_retention_hold=False)
     await leave(rig, b"b", b"done")
     await age(rig)
-    await age(rig)
+    await expire_bundles(rig)
     assert await is_empty(rig, BUNDLES)
     assert await rig.counts() == (0, 0, 0, 0)
 
@@ -248,26 +249,23 @@ async def test_a_message_that_cannot_be_decoded_is_not_taken_for_deleted(rig: Ri
 # -- renewing ----------------------------------------------------------------------------------------------------------
 
 
-@on_both_engines
-async def test_expired_bundles_are_merged_without_their_finished_jobs(rig: Rig) -> None:
+@on_one_broker
+async def test_expired_bundles_are_merged_without_their_finished_jobs(rig: SingleRig) -> None:
     await create(rig)
     await leave(rig, b"a", b"secret", b"b", b"c", b"done")
     await age(rig)
     await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(0, 1)])
-    await age(rig)
+    await expire_bundles(rig)
     assert {tuple(values) for values in await copies(rig)} == {(b"a", b"b", b"c")}
 
     assert await work(rig) == [b"a", b"b", b"c"]
-    await age(rig)
+    await expire_bundles(rig)
     assert await is_empty(rig, BUNDLES)
     assert not served(rig).bundles.has_work
 
 
 @on_one_broker
-async def test_bundles_are_kept_for_an_hour_and_outlast_a_long_stop(
-    rig: SingleRig, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(topic, "BUNDLE_RETENTION_MIN_MS", HOUR)
+async def test_bundles_are_kept_for_an_hour_and_outlast_a_long_stop(rig: SingleRig) -> None:
     await create(rig)
     await leave(rig, b"a", b"done")
     await age(rig)
@@ -299,14 +297,14 @@ async def test_failed_attempts_do_not_move_the_release_point_back(rig: Rig) -> N
 
 
 @on_one_broker
-async def test_a_copied_job_gets_its_dead_letter_and_can_be_retried(rig: Rig) -> None:
+async def test_a_copied_job_gets_its_dead_letter_and_can_be_retried(rig: SingleRig) -> None:
     await create(rig)
     await leave(rig, b"a", b"done")
     await age(rig)
     await hurry(rig)
     await rig.ack(*await rig.take(), outcome=Outcome.REJECT)
     assert [letter.value for letter in await rig.read(DEAD)] == [b"a"]
-    await age(rig)
+    await expire_bundles(rig)
     assert await is_empty(rig, BUNDLES)
 
     await leave(rig, b"done")
@@ -317,7 +315,7 @@ async def test_a_copied_job_gets_its_dead_letter_and_can_be_retried(rig: Rig) ->
 
 
 @on_one_broker
-async def test_a_retried_job_among_copied_ones_holds_its_message_until_that_is_copied(rig: Rig) -> None:
+async def test_a_retried_job_among_copied_ones_holds_its_message_until_that_is_copied(rig: SingleRig) -> None:
     """Its part of the batch then lies between two parts from a bundle, and all three have the same base offset."""
     await create(rig)
     await rig.broker.queues.open("slow", TOPIC)
@@ -330,8 +328,7 @@ async def test_a_retried_job_among_copied_ones_holds_its_message_until_that_is_c
     await rig.broker.queues.retry(GROUP, TOPIC, [JobId(0, 1)])
     assert served(rig).release_points.get()[TOPIC] == {0: 1}
     await make_pass(rig)
-    await asyncio.sleep(RETENTION_S + 1)
-    await make_pass(rig)
+    await expire_bundles(rig)
     assert (await copies(rig))[-1] == [b"a", b"b", b"c"]
     await rig.broker.queues.delete("slow")
     await rig.broker.drop_topic(DEAD)
@@ -428,14 +425,14 @@ async def test_copied_jobs_keep_the_order_of_their_keys(rig: Rig) -> None:
 
 @pytest.mark.parametrize("isolation", ["read_committed", "read_uncommitted"])
 @on_one_broker
-async def test_a_bundle_remembers_which_transactions_were_aborted(rig: Rig, isolation: str) -> None:
+async def test_a_bundle_remembers_which_transactions_were_aborted(rig: SingleRig, isolation: str) -> None:
     await create(rig)
     await rig.configure(share_isolation_level="read_uncommitted")
     await end(rig, "aborted", await begin(rig, "aborted"), commit=False)
     await end(rig, "committed", await begin(rig, "committed"), commit=True)
     await leave(rig, b"done")
     await age(rig)
-    await age(rig)
+    await expire_bundles(rig)
     assert await is_empty(rig)
 
     await rig.configure(share_isolation_level=isolation)
@@ -456,7 +453,6 @@ async def test_a_message_of_an_open_transaction_is_not_copied(rig: Rig) -> None:
 @on_one_broker
 async def test_handing_out_old_jobs_reads_each_bundle_once(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(copier, "BUNDLE_COUNT_MAX", 1000)
-    monkeypatch.setattr(topic, "BUNDLE_RETENTION_MIN_MS", HOUR)
     monkeypatch.setattr(bundle_cache, "BUNDLE_CACHE_SIZE", BUNDLE_CACHE_SIZE)
     await create(rig)
     await leave(rig, *[b"old"] * 2500, b"done")
@@ -484,8 +480,7 @@ async def test_emptying_a_topic_whose_log_is_empty_deletes_the_copies(rig: Rig) 
 
 
 @on_one_broker
-async def test_deleting_some_messages_keeps_the_other_copies(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(topic, "BUNDLE_RETENTION_MIN_MS", HOUR)
+async def test_deleting_some_messages_keeps_the_other_copies(rig: Rig) -> None:
     await create(rig, partitions=2)
     await leave(rig, b"secret", b"a", b"done")
     await leave(rig, b"b", b"done", partition=1)
@@ -568,13 +563,13 @@ async def test_a_seek_reads_the_copies_of_compacted_messages_in_their_order(rig:
 
 
 @on_one_broker
-async def test_copies_that_a_seek_has_left_unread_are_renewed(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_copies_that_a_seek_has_left_unread_are_renewed(rig: SingleRig, monkeypatch: pytest.MonkeyPatch) -> None:
     await compact_with_old_jobs(rig)
     for name in ("QUEUE_READ_AHEAD_COUNT", "_READ_AHEAD_MIN", "READ_SIZE"):
         monkeypatch.setattr(chunks, name, 1)
     await rig.broker.queues.seek(GROUP, TOPIC, {0: 0})
-    await age(rig)
-    await age(rig)
+    await expire_bundles(rig)
+    await expire_bundles(rig)
     assert served(rig).queue.state.partitions[0].cursor == 1
     assert await work(rig) == [b"a", b"b", b"c", b"done 1", b"done 3"]
 

@@ -8,7 +8,7 @@ from logmq.broker.queues.messages.bundle import Bundle, encode_bundle
 from logmq.broker.queues.state.values import BundlePlace
 from logmq.config.ignored_settings import parse_overrides
 from logmq.errors import Damaged, TopicExists, UnknownTopic
-from logmq.limits import BUNDLE_RETENTION_MIN_MS
+from logmq.limits import BUNDLE_RETENTION_MIN_MS, RETAINED_SEGMENTS
 from logmq.model import Bounds, Format
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.calls import all_stored
@@ -64,10 +64,18 @@ class BundlesTopic:
             offset_count=1,
             timestamp_ms=now_ms,
             is_follow_up=True,  # on a full disk, the copy may be what makes room, but results come first
+            begins_segment=self._has_aging_segment(now_ms),
         )
         (appended,) = all_stored(await self._logs.records.append([append]))
         await self._logs.sync_acknowledged([self._partition])
         return bundle.place(value, offset=appended.first_offset, time_ms=now_ms)
+
+    def _has_aging_segment(self, now_ms: int) -> bool:
+        """Whether a new bundle would keep much older ones in the last segment, as after a long stop."""
+        if not self._logs.alone:  # a cluster has no segments
+            return False
+        last_append_ms = self._logs.records.statistics(self._partition).last_append_ms or now_ms
+        return now_ms - last_append_ms > self.retention_ms // RETAINED_SEGMENTS
 
     async def bounds(self) -> Bounds:
         """Where the topic begins and ends now. Raises: UnknownTopic, Unavailable."""

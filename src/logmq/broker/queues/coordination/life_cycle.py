@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 
 from logmq.broker.groups.reports import SHARE
+from logmq.broker.queue_topics import bundles_topic
 from logmq.broker.queues.coordination.directory import Directory
 from logmq.broker.queues.coordination.entries import Entries
 from logmq.broker.queues.core.context import QueueContext
@@ -106,6 +107,8 @@ class LifeCycle:
         has_kafka_defaults = is_kafka and self._registry.is_kafka_only(group)  # a group without queues counts too
         settings = queue_settings(context.group_settings.own(group), context.config, kafka_only=has_kafka_defaults)
         starts = await self._starts(topic, settings)
+        if settings.start == "earliest" and bundles_topic(group, name) in self._logs.topics.by_name:
+            starts = dict.fromkeys(starts, 0)  # the queue has lost both its state and its entry, but not its bundles
         state = await self._store_new(group, topic, starts, is_kafka=is_kafka)
         if self._log.is_closed:  # this broker has stopped coordinating the group during the waits
             raise NotCoordinator(group)

@@ -244,7 +244,7 @@ class QueueReader:
         return [offset for section in sections for offset in section.offsets_in(Range(place.start, place.end))]
 
     async def aborted_copies(self, index: int, offsets: list[int]) -> list[int]:
-        """Those of some ascending offsets whose copies are of aborted transactions. Raises: Unavailable."""
+        """Find the copies of aborted transactions among these ascending offsets. Raises: Unavailable."""
         aborted = set[int]()
         while offsets:
             places = self._places(index)

@@ -16,6 +16,7 @@ from tests.simulation.queues.graph_clients import GraphClients
 from tests.support.brokers import store_on
 
 from logmq.broker.broker import BrokerCore
+from logmq.broker.queues.bundles import copier
 from logmq.broker.queues.intake import chunks, lookahead, priority_search
 from logmq.broker.queues.messages import scanning, stretches
 from logmq.broker.queues.state import job_list, zones
@@ -40,11 +41,12 @@ _LIFE_COUNT = 6
 
 @contextmanager
 def _small_limits(random: Random, has_backlog: bool) -> Iterator[None]:
-    """So that snapshots are frequent and take several appends, and lists have several blocks."""
+    """So that snapshots are frequent and take several appends, lists have several blocks, and bundles are small."""
     RANDOM.seed(random.random())
     with (
         patch.multiple(state_log, QUEUE_LOG_SIZE_MIN=random.choice([2000, 20_000]), _APPEND_SIZE=200),
         patch.multiple(job_list, _BLOCK_COUNT=2, _PACKED_BLOCKS=2),
+        patch.multiple(copier, BUNDLE_COUNT_MAX=3),
         _short_read_ahead(random) if has_backlog else nullcontext(),
     ):
         yield

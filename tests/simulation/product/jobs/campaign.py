@@ -83,7 +83,8 @@ def run_program(seed: int, program: Program, limits: TinyLimits | None = None, *
     """Without `limits`, they are drawn from the seed."""
     random = Random(f"run {seed}")
     settings = program.settings
-    limits = limits or TinyLimits(random, has_slow_storage=settings.has_slow_storage)
+    has_old_jobs = "old jobs" in program.features
+    limits = limits or TinyLimits(random, has_slow_storage=settings.has_slow_storage, has_old_jobs=has_old_jobs)
     history = History(
         settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead, limits.prefetched_max
     )

@@ -11,6 +11,8 @@ from tests.simulation.product.jobs.history import History, Period
 from tests.simulation.product.jobs.program import Step
 from tests.simulation.product.simulation import Simulation
 
+from logmq.limits import QUEUE_RETRY_S
+
 
 class Faults:
     def __init__(self, simulation: Simulation, application: Application, history: History) -> None:
@@ -68,6 +70,15 @@ class Faults:
     async def _stall_storage(self, seconds: float) -> None:
         with self.during("stalled storage", "brokers"):
             await self._simulation.stall_storage(seconds)
+
+    async def _full_disk(self, seconds: float) -> None:
+        """Only for a single broker. Files cannot grow, except into the space that the broker frees."""
+        disk = self._choose_host().disk
+        with self.during("full disk", "brokers"):
+            disk.capacity = sum(disk.sizes().values())
+            await asyncio.sleep(seconds)
+            self._choose_host().disk.capacity = None
+            await asyncio.sleep(3 * QUEUE_RETRY_S)  # until then, the uuids of ended jobs may be only in memory
 
     async def _cut_off_broker(self, seconds: float) -> None:
         """Clients and other brokers cannot reach it, while it still reaches etcd and the object store."""

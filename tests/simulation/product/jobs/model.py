@@ -1107,8 +1107,16 @@ def a_job_is_known_until_its_record_expires(facts: Facts) -> Findings:
         for answer in job.answers:
             is_missing = answer.state in {"finished", "unknown"} and not _may_have_ended_in_search(facts, job, answer)
             lacks_record = answer.state == "unrecorded" and answer.asked_s >= facts.history.idle_s
+            if is_missing and _is_search_on_full_disk(facts, answer):
+                continue
             if (is_missing or lacks_record) and answer.answered_s < known_until_s:
                 yield f"{answer.way} says that {job} is {answer.state}", [job], answer
+
+
+def _is_search_on_full_disk(facts: Facts, answer: Answer) -> bool:
+    """A search shows an ended job only once the end is stored, and goes on without the job if that fails."""
+    periods = [fault for fault in facts.history.faults if fault.kind == "full disk"]
+    return answer.way == "search" and any(one.overlaps(answer.asked_s, answer.answered_s) for one in periods)
 
 
 def _may_have_ended_in_search(facts: Facts, job: Job, answer: Answer) -> bool:

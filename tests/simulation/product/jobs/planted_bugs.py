@@ -18,6 +18,8 @@ from logmq.api.worker.line import WaitingLine, size_of
 from logmq.api.worker.pace import Pace
 from logmq.api.worker.runner import JobInterrupted, Runner
 from logmq.broker.queue_registry import QueueRegistry
+from logmq.broker.queues.bundles.copier import Copier
+from logmq.broker.queues.bundles.topic import BundlesTopic
 from logmq.broker.queues.core import acknowledgements
 from logmq.broker.queues.core.capacity import Capacity
 from logmq.broker.queues.core.chains import Chains
@@ -41,6 +43,7 @@ from logmq.broker.queues.serving import served
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.state.job_list import NEVER
 from logmq.broker.queues.state.level import Level
+from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.storing import snapshots, state_log
 from logmq.broker.queues.storing.rows import Scanned, row_of
 from logmq.broker.stalls import ServingClock
@@ -600,3 +603,29 @@ def a_job_with_a_bookmark_takes_duplicates(patch: Patch) -> None:
 )
 def an_interrupted_job_expires(patch: Patch) -> None:
     patch.setattr(Attempt, "interrupted", lambda self: self)
+
+
+_append_bundle = BundlesTopic.append
+
+
+async def _append_bundle_slowly(self: BundlesTopic, bundle: Any) -> Any:
+    await asyncio.sleep(20)
+    return await _append_bundle(self, bundle)
+
+
+@planted(
+    "a_job_is_known_until_its_record_expires",
+    enqueue(0, calls(delay_s=50)),
+    enqueue(0.1, calls()),
+    faults=[Step(20, "kill broker")],
+    settings={"retention_s": 4},
+    patches={"logmq.broker.queues.bundles.topic.BundlesTopic.append": _append_bundle_slowly},
+)
+def messages_are_released_before_their_bundle_is_durable(patch: Patch) -> None:
+    write = Copier._write
+
+    async def release_and_write(self: Copier, index: int, messages: Any) -> Any:
+        self._replace(index, Range(0, 0), [], copied_end=messages.found[-1] + 1)
+        return await write(self, index, messages)
+
+    patch.setattr(Copier, "_write", release_and_write)

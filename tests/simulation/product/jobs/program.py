@@ -26,6 +26,8 @@ AUTO_LIMIT_SEEDS = range(200_000, 300_000)
 """Most of their calls share one limit across tasks and queues, which their operator overrides now and then."""
 PAUSE_SEEDS = range(20_002, 50_000, 7)
 """As the `LIMIT_SEEDS`, but many jobs snooze, often for their whole key, and workers are killed."""
+OLD_JOB_SEEDS = range(20_001, 50_000, 7)
+"""Many of their jobs outlast a retention of seconds, and are copied in bundles of three, among kills and full disks."""
 LIMIT_PLACES = 2
 SYNC_SEEDS = range(10_000, 100_000, 11)
 """Their single broker acknowledges before it syncs. It has no power cuts, which may lose acknowledged jobs."""
@@ -276,9 +278,11 @@ def generate(seed: int) -> Program:
         features += ["key pauses", "snooze", "kill worker"]
     if seed in LIMIT_SEEDS or seed in AUTO_LIMIT_SEEDS or seed in PAUSE_SEEDS:
         features += ["shared limit", "exclusive", "raise", *random.sample(_LIMIT_OPTIONS, random.choice([2, 3, 4]))]
+    if seed in OLD_JOB_SEEDS:
+        features += ["old jobs", "short retention", "delay", "kill broker", *["full disk"] * (broker_count == 1)]
     features = list(dict.fromkeys(features))
 
-    faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS
+    faults = _BROKER_FAULTS + _WORKER_FAULTS + 2 * _CLUSTER_FAULTS + ("full disk",)
     generator = _Generator(random, features, broker_count)
     phases = [generator.phase(faults) for _ in range(random.choice([1, 2, 2]))]
     if seed in _LINK_FAULT_SEEDS:
@@ -364,11 +368,15 @@ class _Generator:
         return Phase(
             application,
             self._steps((*_OPERATIONS, "override", "override"), random.randint(1, 4), length_s + 3),
-            self._steps(faults, random.randint(1, 3), 0.7 * length_s),
+            self._steps(faults, random.randint(1, 3), 0.7 * length_s) + self._late_faults(faults),
             self._steps(("deploy",), random.randint(1, 2), length_s / 2),
             workers_start_s=late_s or self._choose("backlog", [0, length_s / 2, length_s + 2]) or 0,
             skipped_s=self._choose("weeks", [0, 2 * DAY_S, 20 * DAY_S]) or 0,
         )
+
+    def _late_faults(self, faults: tuple[str, ...]) -> list[Step]:
+        """More faults, for the time in which old jobs are copied, and their bundles renewed."""
+        return self._steps(faults, 3, 15) if "old jobs" in self._features else []
 
     def _pauses(self, count: int, length_s: float) -> list[float]:
         """Some are next to nothing, so that steps race with what the last one has caused."""
@@ -394,6 +402,8 @@ class _Generator:
         unique = self._sometimes("unique", ["u1", "u2"][: self._key_count])
         dedup_id = self._sometimes("deduplication", [None, "d1", "d2"])
         delays_s = [0.3, 2, 7, 3 * DAY_S] if "weeks" in self._features else [0.3, 2, 7]
+        if "old jobs" in self._features:
+            delays_s = [*delays_s, 15, 25, 40]
         durations_s = [0, 0, 0.01, 0.3, 1, self.settings.time_limit_s - 1]
         if "long jobs" in self._features:
             durations_s = durations_s[-3:]

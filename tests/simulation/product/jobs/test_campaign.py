@@ -17,6 +17,7 @@ from tests.simulation.product.jobs.program import (
     AUTO_SEEDS,
     BATCH_SEEDS,
     LIMIT_SEEDS,
+    OLD_JOB_SEEDS,
     PAUSE_SEEDS,
     SYNC_SEEDS,
     TENANT_SEEDS,
@@ -35,7 +36,7 @@ _RELEASE_COUNT = 40
 """The themes of the programs repeat after twenty seeds, so a release has each of them twice."""
 _RELEASE_AUTO_COUNT = 10
 _RELEASE_FEATURE_COUNT = 10
-_FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS, PAUSE_SEEDS)
+_FEATURES = (BATCH_SEEDS, TENANT_SEEDS, SYNC_SEEDS, LIMIT_SEEDS, AUTO_LIMIT_SEEDS, PAUSE_SEEDS, OLD_JOB_SEEDS)
 _FEATURE_SEEDS = [seed for seeds in _FEATURES for seed in seeds[:_RELEASE_FEATURE_COUNT]]
 _CI_FEATURE_SEEDS = [seed for seed in _FEATURE_SEEDS if seed % 10 == 3]
 """One for each feature, on a single broker."""
@@ -78,6 +79,7 @@ def check(seed: int) -> Outcome:
         *at_length(LIMIT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
         *at_length(AUTO_LIMIT_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
         *at_length(PAUSE_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
+        *at_length(OLD_JOB_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_LIMIT_COUNT]),
         *at_length(SYNC_SEEDS[_RELEASE_FEATURE_COUNT:_LONG_SYNC_COUNT]),
     ],
 )

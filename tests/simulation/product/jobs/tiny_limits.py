@@ -22,6 +22,11 @@ READ_AHEAD = {
 }
 """These have an effect only together."""
 
+BUNDLES_OF_THREE = {
+    ("broker.queues.bundles.copier", "BUNDLE_COUNT_MAX"): 3,
+    ("broker.queues.bundles.topic", "BUNDLE_RETENTION_MIN_MS"): 1000,
+}
+
 _CHOSEN = {
     "api.jobs.progress.ACKS_MAX": [1],
     "api.jobs.worker_state.ACKS_MAX": [1, 2],
@@ -121,11 +126,13 @@ _ON_SLOW_STORAGE = {"broker.queues.storing.state_log._APPEND_SIZE": [2000]}
 class TinyLimits:
     """A random subset of the tiny values, by the name of the constant that each replaces."""
 
-    def __init__(self, random: Random, *, has_slow_storage: bool = False) -> None:
+    def __init__(self, random: Random, *, has_slow_storage: bool = False, has_old_jobs: bool = False) -> None:
         self.has_short_read_ahead = random.random() < 0.3
         limits = LIMITS | _ON_SLOW_STORAGE if has_slow_storage else LIMITS
         self.values = _drawn(limits, random, share=random.choice([0, 0.3, 0.7, 1]))
         self.values |= _drawn(READ_AHEAD, random, share=self.has_short_read_ahead)
+        if has_old_jobs:
+            self.values |= BUNDLES_OF_THREE
         self.prefetched_max = self.values.get(("api.worker.pace", "JOBS_PREFETCHED_MAX"), 1000)
 
     @contextmanager

@@ -149,7 +149,8 @@ async def test_a_child_keeps_the_result_of_the_job_that_did_the_work_of_its_pare
 async def test_a_child_keeps_the_result_of_a_job_whose_duplicate_is_still_unread(rig: Rig) -> None:
     await prepare(rig)
     await rig.configure(queue_deduplication_window_ms="1h")
-    await enqueue(rig, CHILDREN, delay="1h")  # retention then leaves the message of the original
+    await rig.broker.queues.open("idle", CHILDREN)  # its unread backlog keeps the message of the original
+    await enqueue(rig, CHILDREN, delay="1h")
     await enqueue(rig, CHILDREN, dedup_id="same")
     (job,) = await rig.take(topic=CHILDREN, wait_ms=5000)
     await rig.broker.queues.workers.acknowledge(GROUP, "w", [Ack(CHILDREN, 0, [1], Outcome.DONE, job.token, json=b"1")])

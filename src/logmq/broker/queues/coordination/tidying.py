@@ -89,6 +89,7 @@ class Tidying:
         served.attendance.sample()  # notes whether the queue has a worker
         served.remind_workers()  # lets idle workers make a take, if there may be jobs or an error
         served.intake.tidy()
+        served.bundles.tidy()  # copies old messages aside
         served.uuids.tidy()  # indexes jobs by their uuids
         served.unknown_tasks.tidy(served.task_names)  # fails the jobs that no worker has known for too long
         if await served.damage.recheck():  # some damaged messages can be read again

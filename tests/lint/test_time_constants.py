@@ -78,6 +78,7 @@ KEPT = {
         "simulation/backup/host.py": "RETRY_S",
         "simulation/product/index_files.py": "_PURGE_INTERVAL_S _SURVEY_DELAY_S",
         "simulation/product/test_key_order.py": "_KEPT_S",
+        "simulation/queues/campaign.py": "BUNDLE_RETENTION_MIN_MS",
     },
 }
 """By reason and file, the names of the constants."""

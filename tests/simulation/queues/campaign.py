@@ -47,6 +47,7 @@ def _small_limits(random: Random, has_backlog: bool) -> Iterator[None]:
         patch.multiple(state_log, QUEUE_LOG_SIZE_MIN=random.choice([2000, 20_000]), _APPEND_SIZE=200),
         patch.multiple(job_list, _BLOCK_COUNT=2, _PACKED_BLOCKS=2),
         patch.multiple(copier, BUNDLE_COUNT_MAX=3),
+        patch("logmq.broker.queues.bundles.topic.BUNDLE_RETENTION_MIN_MS", 1000),
         _short_read_ahead(random) if has_backlog else nullcontext(),
     ):
         yield

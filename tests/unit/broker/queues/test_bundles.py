@@ -48,6 +48,7 @@ from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.records import job_index
 from logmq.broker.queues.state.bundle_places import place_from, replace_places
 from logmq.broker.queues.state.values import BundlePlace, Range
+from logmq.broker.queues.tools import search_logs
 from logmq.broker.queues.tools.selection import JobSelection
 from logmq.config.quantities import DAY, HOUR
 from logmq.errors import InternalTopic
@@ -402,6 +403,23 @@ async def test_lookups_listings_and_searches_find_copied_jobs(rig: Rig, monkeypa
         page = await queues.search.page(GROUP, [TOPIC], JobSelection(words=["to3"]), None, 9)
         assert [job.id for job in page.jobs] == ["0-3"]
         await rig.restart()
+
+
+@on_one_broker
+async def test_a_search_finds_a_copied_job_whose_message_is_compacted(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(search_logs, "_UNFILTERED_COUNT", 0)
+    await create(rig, cleanup_policy="compact", max_compaction_lag_ms=f"{RETENTION_S}s")
+    await leave(rig, b"done first", key=b"other")
+    for number in range(3):
+        await leave(rig, b'{"task": "mail", "args": ["customer%d"]}' % number, key=b"key")
+    await leave(rig, b"done", key=b"key")
+    await age(rig)
+    await rig.maintain(8)
+    assert [record.value for record in await rig.read(TOPIC)] == [b"done first", b"done"]
+    page = await rig.broker.queues.search.page(GROUP, [TOPIC], JobSelection(words=["customer1"]), None, 9)
+    assert [job.id for job in page.jobs] == ["0-2"]
 
 
 @on_one_broker

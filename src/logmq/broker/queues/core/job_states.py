@@ -17,4 +17,5 @@ def job_state(queue: Queue, id: JobId) -> JobState | None:
     if jobs.has_read(id.offset) or jobs.cancelled.get(id.offset):  # finished, or cancelled before it was read
         return None
     bounds = queue.context.logs.records.bounds(TopicPartition(queue.state.topic, id.partition))
-    return None if id.offset < bounds.log_start_offset else JobState.READY
+    first_kept = queue.context.queue_reader.first_kept(id.partition, bounds.log_start_offset)
+    return None if id.offset < first_kept else JobState.READY

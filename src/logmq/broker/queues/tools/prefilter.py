@@ -134,6 +134,8 @@ class Prefilter:
             if self.needle.is_in(data):
                 found.update(await asyncio.to_thread(self._offsets_with_needle, data))
             examined_end = end
+        if topic.name == self._queue.state.topic:  # compaction may have removed messages that are still in bundles
+            found |= await self._queue.context.queue_reader.copied_offsets(index, span)
         return found.union(range(examined_end, span.end))
 
     def _offsets_with_needle(self, data: bytes) -> list[int]:

@@ -1,7 +1,7 @@
 """Generated values that 0.10.0 accepted are stored and received as they were then, when no plan took part.
 
 Only corrections may differ: a value that 0.10.0 refused may be accepted, and one that it changed may arrive as it
-was sent.
+was sent. An event is refused if its decimals or bytes would be read back as text.
 """
 
 import json
@@ -21,9 +21,10 @@ WITHOUT_PLANS = "294ee3b7"
 PROGRAM = Path(__file__).with_name("generated_values.py")
 KNOWN_DIFFERENCES = {
     1943: "a field under a serialization alias now counts as set, as it was sent; other parts still change",
-    2234: "the refusal of a message names RootModel without its type argument",
 }
 """By seed."""
+UNRESTORED = re.compile(r"""raised TypeError: value.* is (Decimal\(|b').*, but would be read back as '""")
+"""The refusal of an event whose decimals or bytes no annotation restores."""
 EXPECTED_CASES = [
     r'"\t:1',
     r'"\t: ',
@@ -63,9 +64,18 @@ def private_parts(value: str) -> list[str]:
     return re.findall(r"'_seen', list\(.*?\)", value)
 
 
+def compare_messages(old: str, new: str, seed: int) -> None:
+    """pydantic now takes the events that msgspec cannot carry, and gives its own reasons."""
+    if not is_refusal(old):
+        assert new == old or UNRESTORED.match(new), seed
+    elif is_refusal(new):
+        assert new == old or new.startswith("raised TypeError"), seed
+
+
 def compare(old: dict, new: dict) -> None:
-    for step in ("sent", "bookmark", "message"):
+    for step in ("sent", "bookmark"):
         assert new[step] == old[step], old["seed"]
+    compare_messages(old["message"], new["message"], old["seed"])
     if is_refusal(old.get("argument", "raised")):
         return
 

@@ -27,7 +27,7 @@ ALLOWED = {
         "the public names of error codes of librdkafka",
     ),
     "api/outbox/liveness.py": ({"_sock", "_socket", "_usock"}, "these drivers have no public way to their socket"),
-    "api/task_queue/conversion/adapters.py": (
+    "api/codec/annotated/adapters.py": (
         {"_use_prebuilt"},
         "pydantic would ignore the corrected schema of a model",
     ),
@@ -52,7 +52,7 @@ ALLOWED = {
         {"_ConnectionRecord__pool", "_creator"},
         "nothing else tells the pool of a connection",
     ),
-    "api/worker/databases/libraries.py": (
+    "api/worker/databases/transactions.py": (
         {"_on_connect_isolation_level"},
         "nothing else tells, for every driver, that an engine was created with AUTOCOMMIT",
     ),

@@ -333,12 +333,13 @@ export interface components {
             offsets: components["schemas"]["OffsetAnswer"][];
         };
         NewOffsets: {
-            offsets: components["schemas"]["NewOffset"][];
+            offsets: components["schemas"]["OffsetChange"][];
         };
-        NewOffset: {
+        OffsetChange: {
             topic: string;
             partition: number;
             offset: number;
+            from?: number | null;
         };
         Reset: {
             topic: string;
@@ -506,6 +507,7 @@ export interface components {
             interruptions?: number;
             tree?: string | null;
             enqueued_by?: string | null;
+            result_problem?: string | null;
         };
         JobRecord: {
             id: string;
@@ -525,6 +527,7 @@ export interface components {
             interruptions?: number;
             tree?: string | null;
             enqueued_by?: string | null;
+            result_problem?: string | null;
         };
         KeyList: {
             keys: components["schemas"]["KeyLine"][];
@@ -573,14 +576,17 @@ export interface components {
             states?: ("delayed" | "failed" | "waiting")[] | null;
             fresh?: boolean;
             out_of_order?: boolean;
+            if_state?: ("delayed" | "failed" | "waiting") | null;
         };
         JobCount: {
             count: number;
+            skipped?: number;
         };
         JobsToCancel: {
             ids?: string[] | null;
             states?: ("delayed" | "failed" | "ready" | "waiting")[] | null;
             running?: boolean;
+            if_state?: ("delayed" | "failed" | "ready" | "running" | "waiting") | null;
         };
         NewJob: {
             id: string;
@@ -742,6 +748,7 @@ export interface components {
             } | null;
             found?: number | null;
             is_finding?: boolean;
+            skipped?: number;
         };
         TaskToCancel: {
             task?: string | null;

@@ -84,6 +84,7 @@ class JobReceipt(NamedTuple):
 
 _Name = Annotated[str, Meta(min_length=1, max_length=TASK_NAME_LENGTH_MAX)]
 WorkerProblem = Annotated[str, Meta(max_length=WORKER_NAME_SIZE_MAX, pattern=r"\A[ -~]*\Z")]
+NO_TASKS = frozenset[str]()
 
 
 class WorkerProfile(Struct, frozen=True, array_like=True):
@@ -107,6 +108,8 @@ class WorkerProfile(Struct, frozen=True, array_like=True):
 
     schedules: Annotated[tuple[tuple[_Name, _Name], ...], Meta(max_length=WORKER_TASKS_MAX)] | None = None
     """The topics and names of the schedules that a worker for tasks declares; None if it does not list them."""
+    single_attempt_tasks: Annotated[frozenset[str], Meta(max_length=WORKER_TASKS_MAX)] | None = NO_TASKS
+    """The tasks whose jobs must not run twice; None if that may hold for any task."""
 
     def can_run(self, task: str | None) -> bool:
         """Whether it may be sent a job. One that calls no task goes to any worker, which rejects it."""
@@ -422,6 +425,10 @@ class Ack(Struct, frozen=True, array_like=True):
     """For the end of a run of a tree's member: the outboxes to which it has added members, or `ALL_OUTBOXES`."""
     key_pause_ms: Annotated[int, Meta(ge=0, le=JOB_DELAY_MAX_MS)] = 0
     """For a snooze: for how long no job may start that has the same key in its limit."""
+    has_long_backoff: bool = False
+    """For RETRY: whether the job's own back-off is above a minute, so that no queue may shorten the delay."""
+    result_problem: str = ""
+    """For DONE with a result: what JSON has changed about the task's return value."""
 
     @property
     def is_snooze(self) -> bool:
@@ -502,8 +509,9 @@ class JobReport(Struct, frozen=True, array_like=True):
     lock_expires_ms: int | None = None
     is_cancelled: bool = False
     result: bytes | None = None
+    """The result as it is stored, which `split_result` reads. It is left out of lists."""
     progress: bytes | None = None
-    """The job's progress as JSON. `result` is JSON too, and is left out of lists."""
+    """The job's progress as JSON."""
     snooze_reason: str = ""
     """Why a worker has put it off, until it starts again."""
     ended: JobRecord | None = None

@@ -158,3 +158,90 @@ async def test_a_transaction_that_fails_in_another_task_skips_nothing(simulation
     else:
         await confirm_all()
     assert [message.value async for message in confirmations.read()] == [0, 1, 2, 3]
+
+
+async def fail_a_transaction(mq) -> None:
+    with suppress(LookupError):
+        async with mq.transaction():
+            raise LookupError
+
+
+@on_one_broker
+async def test_a_transaction_outside_any_loop_repeats_nothing(simulation: Simulation) -> None:
+    mq = simulation.client()
+    mails = mq.topic("mails", int)
+    await mails.send_many(range(3))
+    is_sending = asyncio.Event()
+
+    async def fail_meanwhile():
+        await is_sending.wait()
+        await fail_a_transaction(mq)
+
+    unrelated = asyncio.create_task(fail_meanwhile())
+    sent = []
+    async for message in mails.subscribe("mailer", timeout=0):
+        sent.append(message.value)
+        is_sending.set()
+        await unrelated
+    assert sent == [0, 1, 2]
+
+
+@on_one_broker
+async def test_a_failed_transaction_concerns_the_innermost_running_loop(simulation: Simulation) -> None:
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    outer, inner = [], []
+    subscription = topic.subscribe("inner", timeout=0, auto_commit=False)
+
+    async for message in topic.subscribe("outer", timeout=0):
+        outer.append(message.value)
+        if outer == [0]:
+            async for other in subscription:
+                inner.append(other.value)
+                if inner == [0]:
+                    await fail_a_transaction(mq)
+        elif outer == [0, 1]:
+            await fail_a_transaction(mq)
+    await subscription.close()
+    assert (outer, inner) == ([0, 1, 1], [0, 0, 1])
+
+
+@pytest.mark.parametrize("has_loop", [False, True])
+@on_one_broker
+async def test_a_message_that_was_taken_before_a_failed_transaction_comes_again(simulation: Simulation, has_loop):
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    async with topic.subscribe("g") as subscription:
+        await anext(aiter(subscription) if has_loop else subscription)
+        await fail_a_transaction(mq)
+        assert (await anext(subscription)).value == 0
+
+
+@pytest.mark.parametrize("repetition_count", [0, 3])
+@on_one_broker
+async def test_each_repetition_is_logged_until_the_message_is_set_aside(simulation, caplog, repetition_count):
+    """The loop combines the guide's recipes for transactions and for messages that do not decode."""
+    mq = simulation.client()
+    payments, confirmations, rejected = mq.topic("payments", int), mq.topic("confirmations", int), mq.topic("rejected")
+    await mq.topic("payments").send_many([b"0", b"bad", b"2"])
+    failure_count = 0
+
+    async for message in payments.subscribe("g", timeout=0):
+        try:
+            async with mq.transaction() as transaction:
+                transaction.consumed(message)
+                transaction.send(confirmations, message.value)
+        except logmq.DecodeError as error:
+            failure_count += 1
+            if failure_count > repetition_count:
+                async with mq.transaction() as transaction:
+                    transaction.consumed(message)
+                    transaction.send(rejected, error.raw, key=message.key)
+
+    assert [message.value async for message in confirmations.read()] == [0, 2]
+    assert [message.value async for message in rejected.read()] == [b"bad"]
+    lines = [line for line in caplog.messages if "subscription.commit(message)" in line]
+    assert len(lines) == repetition_count
+    assert all("offset 1 of payments/0" in line for line in lines)

@@ -38,6 +38,7 @@ from logmq.limits import JOB_DELAY_MAX_MS, JOBS_TAKEN_MAX
 from logmq.runtime.clock import monotonic
 from logmq.values.arguments import check_count, check_number, checked
 from logmq.wire import job_records
+from logmq.wire.changed_results import split_result
 from logmq.wire.http.call import HttpRequest
 from logmq.wire.http.groups import ALTER_GROUP_SETTINGS, LIST_GROUP_SETTINGS, GroupSettingsChange
 from logmq.wire.http.queues import (
@@ -61,6 +62,7 @@ from logmq.wire.http.queues import (
     ParentPage,
     ParentsQuery,
     QueueAnswer,
+    skipped_warning,
 )
 from logmq.wire.http.tasks import short_name_problem
 from logmq.wire.job_state import CountedState, DroppedState, RetriedState
@@ -369,15 +371,18 @@ class QueueAdmin:
         *,
         fresh: bool = False,
         out_of_order: bool = False,
+        if_state: Any = None,
     ) -> int:
-        """Retry or cancel some jobs. With `running`, it also cancels running ones."""
+        """Retry or cancel some jobs, if they are in `if_state`. With `running`, it also cancels running ones."""
+        if if_state is not None:
+            check_states([if_state], RetriedState if action == "retry" else CountedState)
         ids = list(dict.fromkeys(map(self._id_of, jobs)))
         if len(ids) > JOBS_TAKEN_MAX:
             raise ValueError(f"{action} takes at most {JOBS_TAKEN_MAX} jobs at once, not {len(ids)}; see {action}_all")
         if checked(running, bool, "running") and ids:
-            request = CANCEL_JOBS(JobsToCancel(ids, running=True), **self._queue)
+            request = CANCEL_JOBS(JobsToCancel(ids, running=True, if_state=if_state), **self._queue)
             return (await self._call(f"cancel jobs in {self._name}", request)).count
-        return await self._change_jobs(action, ids, None, fresh, out_of_order) if ids else 0
+        return await self._change_jobs(action, ids, None, fresh, out_of_order, if_state) if ids else 0
 
     async def change_all(
         self, action: str, states: Sequence[str], *, fresh: bool = False, out_of_order: bool = False
@@ -387,14 +392,23 @@ class QueueAdmin:
         return await self._change_jobs(action, None, list(states), fresh, out_of_order)
 
     async def _change_jobs(
-        self, action: str, ids: list[str] | None, states: list[Any] | None, fresh: bool, out_of_order: bool
+        self,
+        action: str,
+        ids: list[str] | None,
+        states: list[Any] | None,
+        fresh: bool,
+        out_of_order: bool,
+        if_state: Any = None,
     ) -> int:
         if action == "retry":
             options = checked(fresh, bool, "fresh"), checked(out_of_order, bool, "out_of_order")
-            request = RETRY_JOBS(JobsToRetry(ids, states, *options), **self._queue)
+            request = RETRY_JOBS(JobsToRetry(ids, states, *options, if_state), **self._queue)
         else:
-            request = CANCEL_JOBS(JobsToCancel(ids, states), **self._queue)
-        return (await self._call(f"{action} jobs in {self._name}", request)).count
+            request = CANCEL_JOBS(JobsToCancel(ids, states, if_state=if_state), **self._queue)
+        changed = await self._call(f"{action} jobs in {self._name}", request)
+        if changed.skipped:
+            _log.warning(skipped_warning(changed.skipped))
+        return changed.count
 
     async def settings(self) -> QueueSettings:
         """The group's settings, with this queue's own limits."""
@@ -487,6 +501,7 @@ class QueueAdmin:
             interruptions=job.interruptions,
             tree=job.tree,
             enqueued_by=job.enqueued_by,
+            result_problem=job.result_problem,
         )
 
 
@@ -502,6 +517,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
     """A job that came in one of LogMQ's own requests. Unless it is decoded, its result is a `msgspec.Raw`."""
     task, uuid = job.identity()
     tree, enqueued_by = job.place_in_tree()
+    result, result_problem = split_result(job.result)
     decode = msgspec.json.decode if decodes_result else msgspec.Raw
     return JobInfo(
         id=str(job.id),
@@ -513,7 +529,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
         worker=job.worker or None,
         message=None if job.record is None else record_from(topic, job.id.partition, job.record),
         outcome=job.outcome,
-        result=None if job.result is None else decode(job.result),
+        result=None if result is None else decode(result),
         progress=None if job.progress is None else msgspec.json.decode(job.progress),
         snooze_reason=job.snooze_reason or None,
         uuid=uuid,
@@ -526,6 +542,7 @@ def job_info_of(topic: str, job: JobReport, *, decodes_result: bool) -> JobInfo[
         interruptions=job.interruptions,
         tree=tree,
         enqueued_by=enqueued_by,
+        result_problem=result_problem,
     )
 
 
@@ -544,6 +561,7 @@ def job_record_of(record: job_records.JobRecord) -> JobRecord:
         unique=record.unique,
         snoozes=record.snoozes,
         interruptions=record.interruptions,
+        result_problem=record.result_problem,
     )
 
 

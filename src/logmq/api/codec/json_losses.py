@@ -1,6 +1,7 @@
 """Compares a value with what is read back from its JSON, and finds the information that was lost on the way.
 
 A change of form is no loss: a `datetime` may come back as text, a tuple as a list, or a dataclass as a dict.
+But in the events of topics, decimals and bytes must not come back as text, which readers would take for the value.
 """
 
 import reprlib
@@ -25,7 +26,9 @@ _MAPPINGS = (dict, Mapping)  # the first test is much faster
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 _WHOLE_AS_TEXT = frozenset({UUID, Decimal, bytes, date, datetime, time, timedelta})
 """The text of these classes has all of their information, while that of their subclasses may lack some."""
-_ALWAYS_WHOLE = _WHOLE_AS_TEXT | {str, int, bool, NoneType}
+_MISLEADING_AS_TEXT = (Decimal, bytes, bytearray, memoryview)
+"""The text of these classes works in place of their values, with wrong results: `"19" * 3` is `"191919"`."""
+_ALWAYS_WHOLE = (_WHOLE_AS_TEXT | {str, int, bool, NoneType}).difference(_MISLEADING_AS_TEXT)
 
 _short = reprlib.Repr()
 _short.maxstring = _short.maxother = 80
@@ -46,8 +49,13 @@ class Loss(NamedTuple):
         return f"value{self.path} is {_short.repr(self.sent)}, but would {fate}"
 
 
-def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss | None:
-    """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON."""
+def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_event: bool = False) -> Loss | None:
+    """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON.
+
+    If the value `is_event`, a decimal or bytes that have become text are lost too.
+    """
+    if is_event and type(decoded) is str and isinstance(sent, _MISLEADING_AS_TEXT) and not isinstance(sent, Enum):
+        return Loss("", sent, decoded)
     if (type(sent) in _WHOLE_AS_TEXT and type(decoded) is str) or is_equal(sent, decoded):
         return None
     if isinstance(sent, Enum) and not isinstance(decoded, Enum):
@@ -55,11 +63,12 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss
 
     step = "[{!r}]"
     if isinstance(sent, _MAPPINGS):
-        pairs = _paired_entries(sent, decoded, as_json)
+        pairs = _paired_entries(sent, decoded, as_json, is_event)
     elif isinstance(sent, _COLLECTIONS) or (type(sent).__name__ == "ndarray" and sent.ndim):
         pairs = _paired_items(sent, decoded)
     elif (fields := fields_of(sent)) is not None:
-        pairs = _paired_fields(sent, fields, decoded)
+        has_all_names = type(decoded) is type(sent) or (type(decoded) is dict and fields.keys() == decoded.keys())
+        pairs = _paired_fields(sent, fields, _by_names(sent, decoded) if is_event and not has_all_names else decoded)
         step = ".{}"
     else:
         return None if _is_scalar_kept(sent, decoded) else Loss("", sent, decoded)
@@ -69,7 +78,7 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any]) -> Loss
     for key, before, after in pairs:
         if type(before) is type(after) and type(before) in SCALARS and before == after:  # saves most parts two calls
             continue
-        if (loss := find_loss(before, after, as_json)) is not None:
+        if (loss := find_loss(before, after, as_json, is_event=is_event)) is not None:
             return loss._replace(path=step.format(native(key)) + loss.path)
     return None
 
@@ -131,7 +140,9 @@ def values_in(value: object) -> Iterator[object]:
 # -- matching the parts; each function returns None if some are missing ------------------------------------------------
 
 
-def _paired_entries(sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[object], Any]) -> _Pairs | None:
+def _paired_entries(
+    sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[object], Any], is_event: bool
+) -> _Pairs | None:
     if decoded is _UNSEEN:
         return [(key, part, _UNSEEN) for key, part in sent.items()]
     if (fields := fields_of(decoded)) is not None:  # a dict was given for an object, whose JSON may have other names
@@ -141,6 +152,8 @@ def _paired_entries(sent: Mapping[Any, Any], decoded: Any, as_json: Callable[[ob
         return None
     if sent.keys() <= decoded.keys():
         return [(key, part, decoded[key]) for key, part in sent.items()]
+    if is_event and bytes in map(type, sent):  # such keys have become Base64
+        return None
     if fields is None and len(sent) == len(decoded):  # the keys have changed their form, but not their order
         return list(zip(sent, sent.values(), decoded.values(), strict=True))
     return None
@@ -163,6 +176,21 @@ def _paired_fields(sent: object, fields: dict[str, object], decoded: Any) -> _Pa
     elif not isinstance(sent, generic_origin(type(decoded))) or not fields.keys() <= after.keys():
         return None
     return [(name, part, after.get(name, _UNSEEN)) for name, part in fields.items()]
+
+
+def _by_names(sent: object, decoded: Any) -> Any:
+    """If an object has come back as a dict or a list, its parts by the names of the fields that they stand for."""
+    plan = plan_of(type(sent))
+    assert plan is not None
+    if getattr(sent, "__pydantic_root_model__", False) and decoded is not None and fields_of(decoded) is None:
+        return {"root": decoded}
+    if type(decoded) is dict:
+        renamed = {name: decoded[alias] for name, alias in plan.aliases.items() if alias in decoded}
+        return renamed | decoded
+    if type(decoded) is list and isinstance(sent, msgspec.Struct):
+        parts = decoded if sent.__struct_config__.tag is None else decoded[1:]
+        return dict(zip(plan.names, parts, strict=False))
+    return decoded
 
 
 # -- values without parts ----------------------------------------------------------------------------------------------

@@ -123,8 +123,9 @@ class AsyncJob(HeldJob[T_co], eq=False):
         """Store how far the job has come, so that its next run can go on from there with `bookmark`.
 
         The value is anything that JSON can hold in 4 KiB, and is durable when this returns. It is not atomic with your
-        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic` or a
-        transaction of SQLAlchemy. If that has written none of the job's work, pass `unrelated_transaction=True`.
+        database, so commit the work first. Under `work`, this raises `RuntimeError` within Django's `atomic`, if a
+        session of SQLAlchemy has unflushed changes, or if a transaction of SQLAlchemy or psycopg may have written. If
+        that transaction has none of the job's work, pass `unrelated_transaction=True`.
 
         If `work` runs the job and is stopping, this then raises a `BaseException` that gives the job back without using
         an attempt. A resumable job that was cancelled ends in the same way. `may_stop=False` prevents both.
@@ -132,8 +133,11 @@ class AsyncJob(HeldJob[T_co], eq=False):
         Raises `LockLost` if the job may be running elsewhere or the broker was restored during this run, `TypeError`,
         `MessageTooLarge` and `TimedOut`.
         """
-        with as_saving_task(self._attempt), self._saving(value, may_stop, unrelated_transaction) as ack:
-            await self._handle.save_async(self._attempt, ack)
+        host = self._guarding_host(unrelated_transaction)
+        with as_saving_task(self._attempt):
+            has_uncommitted_work = host is not None and await host.has_uncommitted_work_async()
+            with self._saving(value, may_stop, has_uncommitted_work) as ack:
+                await self._handle.save_async(self._attempt, ack)
 
     async def __aenter__(self) -> Self:
         self._begin_block()
@@ -322,15 +326,20 @@ class AsyncQueue[T]:
         """Hand out jobs again. This does nothing if the queue is not paused."""
         await self._admin().resume()
 
-    async def retry(self, *jobs: JobReference, fresh: bool = False, out_of_order: bool = False) -> int:
+    async def retry(
+        self, *jobs: JobReference, fresh: bool = False, out_of_order: bool = False, if_state: RetriedState | None = None
+    ) -> int:
         """Make these failed or delayed jobs ready now, for this group only, and return their number.
 
         Each is an id such as `"0-17"`, a uuid, a `JobInfo`, or the `Receipt` from `send`. A failed job starts again
         with its first attempt. If one job raises `UnknownJob`, `JobFinished` or `WrongJobState`, none is changed.
         Jobs resume at their bookmarks, unless `fresh` is true. An event that later events of its key have overtaken
         raises `JobOvertaken`, unless `out_of_order` is true.
+
+        If you have listed the jobs earlier, pass the state that you saw as `if_state`. A job that has left that state
+        meanwhile then raises `WrongJobState`.
         """
-        return await self._admin().change_jobs("retry", jobs, fresh=fresh, out_of_order=out_of_order)
+        return await self._admin().change_jobs("retry", jobs, fresh=fresh, out_of_order=out_of_order, if_state=if_state)
 
     async def retry_all(self, *states: RetriedState, fresh: bool = False, out_of_order: bool = False) -> int:
         """Make all failed jobs ready now, and return their number. `retry_all("delayed")` does so for delayed ones."""
@@ -338,7 +347,7 @@ class AsyncQueue[T]:
             "retry", states or RETRIED_BY_DEFAULT, fresh=fresh, out_of_order=out_of_order
         )
 
-    async def cancel(self, *jobs: JobReference, running: bool = False) -> int:
+    async def cancel(self, *jobs: JobReference, running: bool = False, if_state: CountedState | None = None) -> int:
         """Drop these jobs, for this group only, and return their number.
 
         A running job raises `WrongJobState`, unless `running` is true. Its handler then sees `job.is_cancelled`, and
@@ -346,7 +355,7 @@ class AsyncQueue[T]:
 
         The arguments and errors are those of `retry`. This creates the queue if no worker has done so yet.
         """
-        return await self._admin().change_jobs("cancel", jobs, running)
+        return await self._admin().change_jobs("cancel", jobs, running, if_state=if_state)
 
     async def cancel_all(self, *states: DroppedState) -> int:
         """Drop all jobs in these states, by default `"ready"`, `"delayed"` and `"waiting"`, and return their number.

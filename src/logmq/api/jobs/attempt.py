@@ -23,8 +23,9 @@ from msgspec.structs import replace
 from logmq.api.jobs.batch_reports import BatchReports
 from logmq.api.jobs.shared_outboxes import shared_outboxes, shared_outboxes_of
 from logmq.api.record import Record
-from logmq.errors import LogMQError, MessageTooLarge
-from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX
+from logmq.api.refusals import has_refusal
+from logmq.errors import LogMQError
+from logmq.limits import JOB_ATTEMPTS_MAX, JOB_RESULT_SIZE_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
 from logmq.records.job_headers import TreeMember
 from logmq.runtime.clock import monotonic
 from logmq.runtime.sources import RANDOM
@@ -111,8 +112,6 @@ class Attempt(Struct, eq=False):
     """Whether its task or handler has that option."""
     is_hopeless: bool = False
     """Whether it has met an error that another attempt would meet too."""
-    has_oversized_bookmark: bool = False
-    """Whether a save of this run was too large."""
     last_save: Ack | None = None
     """The latest one of this run that the broker has confirmed."""
     saving_tasks: set[asyncio.Task[Any]] | None = None
@@ -151,6 +150,8 @@ class Attempt(Struct, eq=False):
     """How many requests with `ack` may have reached the broker, including those under way."""
     is_in_doubt: bool = False
     """Whether the broker may have applied `ack` without the worker learning of it."""
+    result_problem: str = ""
+    """What JSON has changed about the return value that `result` stands for."""
     result_error: LogMQError | None = None
     """Why `ack` is a failure in place of the result that the program has set."""
 
@@ -289,10 +290,10 @@ class Attempt(Struct, eq=False):
     def note_raised(self, error: BaseException) -> None:
         """Note an error that the job's code has raised.
 
-        If a resumable job has not caught the error for an oversized bookmark, this becomes its last attempt.
+        If LogMQ has refused a bookmark, an argument or a header, this becomes the job's last attempt.
         """
-        if self.has_oversized_bookmark and self.is_resumable and not self.never_fails:
-            self.is_hopeless |= BaseExceptionGroup("", [error]).subgroup(MessageTooLarge) is not None
+        if has_refusal(error) and not self.never_fails:
+            self.is_hopeless = True
 
     def note_time_limit(self) -> None:
         """Note that the job has exceeded its time limit. This becomes its last attempt if its policy says so."""
@@ -381,11 +382,19 @@ class Attempt(Struct, eq=False):
 
         result = self.result if outcome is Outcome.DONE else None
         ack = Ack(self.topic, self.partition, offsets, outcome, self.token, delay_ms, reason, None, result)
+        if result is not None and self.result_problem:
+            ack = replace(ack, result_problem=self.result_problem)
+        if outcome is Outcome.RETRY and self._has_long_backoff():
+            ack = replace(ack, has_long_backoff=True)
         if self.last_save is not None and outcome in {Outcome.SAVE, Outcome.DONE}:
             ack = replace(ack, builds_on=self.last_save.sequence)
         if (self.outboxes or shared_outboxes) and outcome is not Outcome.SAVE:
             ack = replace(ack, outboxes=tuple(sorted(shared_outboxes_of(self.record).union(self.outboxes))))
         return replace(ack, is_interrupted=True) if self.is_interrupted else ack
+
+    def _has_long_backoff(self) -> bool:
+        """Whether the job's own back-off is longer than a queue otherwise lets a job wait that it never skips."""
+        return self.policy is not None and (self.policy.backoff_ms or 0) > JOB_UNSKIPPED_BACKOFF_MAX_MS
 
     def _fails_if_interrupted(self) -> bool:
         """Whether another run could repeat an effect of a job that has only one attempt."""

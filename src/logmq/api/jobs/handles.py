@@ -6,7 +6,7 @@ import os
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, lru_cache, partial
+from functools import lru_cache, partial
 from typing import Any, NoReturn, overload
 
 import msgspec
@@ -29,6 +29,7 @@ from logmq.api.jobs.worker import JobWorker
 from logmq.api.jobs.worker_state import UNSTORABLE, WorkPlan, keep_ms
 from logmq.api.kafka.link import process_name
 from logmq.api.record import Record, T_co, UndecodableMessage
+from logmq.api.refusals import OversizedBookmark, RefusedRuntimeError, RefusedTypeError
 from logmq.api.session.handles import JobOptions, TopicHandle
 from logmq.client.errors import ClientClosed, DecodeError, ServerError, TimedOut
 from logmq.diagnostics.log_relay import logger
@@ -57,8 +58,8 @@ _save_numbers = itertools.count(1)
 
 _PAST = {Outcome.DONE: "done", Outcome.RETRY: "retried", Outcome.REJECT: "rejected", Outcome.RETURN: "released"}
 _IN_TRANSACTION = (
-    "inside a database transaction: if that rolls back, as it does when the worker stops, the next run skips the work."
-    " Commit, and then save at once. In SQLAlchemy a read begins a transaction too, so write"
+    "inside a database transaction that may have written: if that rolls back, as it does when the worker stops, the"
+    " next run skips the work. Commit, and then save at once, as in"
     " `position = row.id; session.commit(); job.save_bookmark(position)`."
     " If the transaction only reads, or has none of the job's work, pass unrelated_transaction=True"
 )
@@ -106,9 +107,11 @@ def codecs_of(topics: Iterable[str | TopicHandle[Any]]) -> dict[str, ValueCodec]
     return {codec.topic: codec for codec in map(codec_of, topics)}
 
 
-@cache
-def _json_codec() -> ValueCodec:
-    return ValueCodec("results", Any, int)
+@lru_cache(maxsize=256)
+def _encoder_of(kind: Any) -> Callable[[Any], bytes]:
+    from logmq.api.codec.events import event_conversions  # noqa: PLC0415 - most workers do not need it
+
+    return event_conversions(kind, _name_of(kind), allows_text=True).encode
 
 
 def _json_of(value: object, what: str, size_max: int) -> bytes:
@@ -116,7 +119,7 @@ def _json_of(value: object, what: str, size_max: int) -> bytes:
 
     Raises: TypeError, MessageTooLarge.
     """
-    encoded = bytes(value) if isinstance(value, msgspec.Raw) else _json_codec().encode(value)
+    encoded = bytes(value) if isinstance(value, msgspec.Raw) else _encoder_of(Any)(value)
     if len(encoded) > size_max:
         raise ServerError(
             "MESSAGE_TOO_LARGE", str(MessageTooLarge(len(encoded), size_max, what + " can have at most {}"))
@@ -140,13 +143,8 @@ def bookmark_json(value: object) -> bytes:
     for part in parts:
         if hasattr(part, "model_validate_json"):  # a field that it cannot read back would silently get its default
             model: type = type(part)
-            _codec_of(model).encode(part)
+            _encoder_of(model)(part)
     return json
-
-
-@lru_cache(maxsize=256)
-def _codec_of(model: Any) -> ValueCodec:
-    return ValueCodec("bookmarks", model, int)
 
 
 @lru_cache(maxsize=256)
@@ -378,20 +376,28 @@ class HeldJob(Record[T_co], eq=False, gc=True):
                 " deploy code that can read it, or retry the job with a fresh start (--fresh)"
             ) from None
 
+    def _has_uncommitted_work(self, unrelated_transaction: bool) -> bool:
+        """Whether a rollback could undo work that a bookmark would skip. This may wait for the job's database."""
+        host = self._guarding_host(unrelated_transaction)
+        return host is not None and host.has_uncommitted_work()
+
+    def _guarding_host(self, unrelated_transaction: bool) -> SaveHost | None:
+        """The host that a save has to ask for uncommitted work, if any. Raises: TypeError."""
+        return None if checked(unrelated_transaction, bool, "unrelated_transaction") else self._handle.host
+
     @contextmanager
-    def _saving(self, value: object, may_stop: bool, unrelated_transaction: bool) -> Iterator[Ack]:
+    def _saving(self, value: object, may_stop: bool, has_uncommitted_work: bool) -> Iterator[Ack]:
         """Check and encode a bookmark, and yield its acknowledgement, which the block has to send to the broker.
 
         Afterwards this notes the result, and with `may_stop` ends the run if the job was cancelled or its worker is
         stopping.
         """
         checked(may_stop, bool, "may_stop")
-        checked(unrelated_transaction, bool, "unrelated_transaction")
         attempt: Attempt = self._attempt
         host: SaveHost | None = self._handle.host
         ack = self._checked_save(value)
-        if host is not None and not unrelated_transaction and host.is_in_transaction():
-            raise RuntimeError(f"cannot save the bookmark of {attempt} {_IN_TRANSACTION}")
+        if has_uncommitted_work:
+            raise RefusedRuntimeError(f"cannot save the bookmark of {attempt} {_IN_TRANSACTION}")
 
         is_cancelled = False
         try:
@@ -416,9 +422,10 @@ class HeldJob(Record[T_co], eq=False, gc=True):
         attempt: Attempt = self._attempt
         try:
             json = bookmark_json(value)
-        except MessageTooLarge:
-            attempt.has_oversized_bookmark = True
-            raise
+        except TypeError as error:
+            raise RefusedTypeError(str(error)) from error.__cause__
+        except ServerError as error:
+            raise OversizedBookmark(error.code, error.reason) from None
 
         if attempt.given_up_because:
             raise ServerError("LOCK_LOST", f"cannot save the bookmark of {attempt}, since {attempt.given_up_because}")

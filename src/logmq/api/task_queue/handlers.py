@@ -16,20 +16,20 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from logmq.api.admin.queues import QueueAdmin
-from logmq.api.arguments.values import Duration, duration_ms, group_name
+from logmq.api.arguments.values import Duration, group_name
+from logmq.api.codec.annotated.annotations import bare, members_in, resolved
 from logmq.api.codec.json_values import UNRESOLVED
-from logmq.api.codec.unions import members_of
 from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.record import Record
 from logmq.api.task_queue.applications import queue_prefix
-from logmq.api.task_queue.conversion.annotations import resolved
 from logmq.api.task_queue.definition import Definition
 from logmq.api.task_queue.options import TaskArguments, task_options
 from logmq.api.task_queue.task_client import TaskClient
+from logmq.api.task_queue.tombstones import allows_none
 from logmq.api.worker.options import checked_batching
 from logmq.api.worker.rules import JobRules
 from logmq.errors import NotAuthorized
-from logmq.limits import JOB_ATTEMPTS_MAX, JOB_UNSKIPPED_BACKOFF_MAX_MS
+from logmq.limits import JOB_ATTEMPTS_MAX
 from logmq.model import TASK_TOPIC_PREFIX
 from logmq.values.arguments import checked
 from logmq.values.signatures import signature_of
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from logmq.api.session.session import ClientSession
 
 UNWANTED = object()
-"""Stands for an event whose type its handler has not chosen."""
+"""Stands for an event whose type its handler has not chosen, and for a tombstone that it cannot take."""
 
 _LISTS = (list, Sequence, Collection, Iterable)
 
@@ -77,8 +77,8 @@ class EventHandler(Definition):
         self.group = group
         self.topic = codec.topic
         self.never_skips = bool(never_skip)
-        self.keeps_keyed = never_skip is None and not _limits_retries(arguments, options.rules)
-        """Whether it never gives up on an event that has a key. Unlike `never_skips`, it is not stored."""
+        self.keeps_keyed = never_skip is None and "max_attempts" not in arguments
+        """Whether an event that has a key gets any number of attempts. Unlike `never_skips`, it is not stored."""
         self.batching = checked_batching(batch_size, batch_wait)
         if self.batching is not None and options.rules.is_resumable:
             raise ValueError("a batch has no bookmark, so use either batch_size or resumable")
@@ -86,7 +86,7 @@ class EventHandler(Definition):
         self._types = None if types is None else _chosen_types(types, codec)
         self._parameter = _event_parameter(function, self.name)
         with suppress(*UNRESOLVED):  # then the type is defined later, and a worker checks it at its start
-            self._takes_record(resolved(function, self._parameter))
+            self._parameters_for(resolved(function, self._parameter))
 
     def register(self) -> None:
         """Add it to its client. A function that is defined again replaces itself. Raises: ValueError."""
@@ -105,15 +105,23 @@ class EventHandler(Definition):
         except UNRESOLVED as error:
             subject = f"the parameter {self._parameter} of handler {self.name}"
             raise TypeError(f"the type of {subject} must exist at run time: {error}") from None
-        return _EventParameters(self.function, self.options.provided, takes_record=self._takes_record(annotation))
+        return self._parameters_for(annotation)
 
-    def _takes_record(self, annotation: Any) -> bool:
-        """Check the annotation of the event, and return whether it asks for whole messages. Raises: TypeError."""
+    def _parameters_for(self, annotation: Any) -> _EventParameters:
+        """Check the annotation of the event, and find out what the function takes. Raises: TypeError."""
+        annotation = bare(annotation)
         if self.batching is not None:
-            annotation = self._item_type(annotation)
+            annotation = bare(self._item_type(annotation))
         takes_record = Record in (annotation, get_origin(annotation))
         self._check_type(next(iter(get_args(annotation)), Any) if takes_record else annotation)
-        return takes_record
+
+        if self._types is None:
+            takes_tombstones = takes_record or allows_none(annotation)
+        else:
+            takes_tombstones = isinstance(None, self._types)
+        return _EventParameters(
+            self.function, self.options.provided, takes_record=takes_record, takes_tombstones=takes_tombstones
+        )
 
     def _item_type(self, annotation: Any) -> Any:
         """The type of the events in a batch. Raises: TypeError."""
@@ -124,15 +132,16 @@ class EventHandler(Definition):
 
     def _check_type(self, wanted: Any) -> None:
         """The topic decodes the events, so another annotation would be untrue. Only plain classes are compared."""
-        kind = self._codec.kind
+        wanted = bare(wanted)
+        kind = bare(self._codec.kind)
         if _is_plain_class(wanted) and _is_plain_class(kind) and wanted not in kind.__mro__:
             problem = f"handler {self.name} takes {wanted.__name__}, but its topic has the type {kind.__name__}"
             raise TypeError(f"{problem}; get the topic with mq.topic({self.topic!r}, type={wanted.__name__})")
         if get_origin(wanted) is list and self.batching is None and _is_plain_class(kind) and list not in kind.__mro__:
             raise TypeError(f"handler {self.name} takes a list, but would get one event at a time; pass batch_size")
 
-        declared = members_of(wanted)
-        delivered = [one for one in members_of(kind) if _is_plain_class(one) and one is not NoneType]
+        declared = members_in(wanted)
+        delivered = [one for one in members_in(kind) if _is_plain_class(one) and one is not NoneType]
         if self._types is not None:
             delivered = [one for one in delivered if issubclass(one, self._types)]
         others = [one for one in delivered if not any(base in declared for base in one.__mro__)]
@@ -164,6 +173,8 @@ class EventHandler(Definition):
     def _event_in(self, message: Record[Any]) -> object:
         event = self._codec.typed(replace(message))
         value = event.value
+        if value is None and not self.signature.takes_tombstones:
+            return UNWANTED
         if self._types is not None and not isinstance(value, self._types):
             return UNWANTED
         return event if self.signature.takes_record else value
@@ -190,9 +201,12 @@ class EventHandler(Definition):
 class _EventParameters:
     """The parameters of a handler."""
 
-    def __init__(self, function: Callable[..., Any], provided: frozenset[str], *, takes_record: bool) -> None:
+    def __init__(
+        self, function: Callable[..., Any], provided: frozenset[str], *, takes_record: bool, takes_tombstones: bool
+    ) -> None:
         self.provided = provided
         self.takes_record = takes_record
+        self.takes_tombstones = takes_tombstones
         self._signature = signature_of(function)
 
     def by_name(self, args: Sequence[object], kwargs: Mapping[str, object]) -> Mapping[str, Any]:
@@ -202,17 +216,10 @@ class _EventParameters:
         return MappingProxyType({name: value for name, value in bound.arguments.items() if name not in self.provided})
 
 
-def _limits_retries(arguments: TaskArguments, rules: JobRules) -> bool:
-    """Whether a handler's options say that it may give up, or that it waits longer than events with a key should."""
-    has_limit = "max_attempts" in arguments or arguments.get("retry_on", Exception) is not Exception
-    return has_limit or (rules.backoff_ms or 0) > JOB_UNSKIPPED_BACKOFF_MAX_MS
-
-
 def _without_last_attempt(arguments: TaskArguments) -> TaskArguments:
-    """The broker stops counting before the highest limit. Raises: TypeError, ValueError."""
+    """The broker stops counting before the highest limit. Raises: ValueError."""
     if "max_attempts" in arguments or arguments.get("retry_on", Exception) is not Exception:
         raise ValueError("never_skip=True retries every failure for ever, so leave out max_attempts and retry_on")
-    duration_ms(arguments.get("backoff", 0), "with never_skip=True, backoff", 0, JOB_UNSKIPPED_BACKOFF_MAX_MS)
     return {**arguments, "max_attempts": JOB_ATTEMPTS_MAX}
 
 
@@ -222,10 +229,10 @@ def _chosen_types(given: object, codec: ValueCodec) -> tuple[type, ...]:
     Raises: TypeError, ValueError.
     """
     listed = given if isinstance(given, list | tuple) else [given]
-    chosen = tuple(member for one in listed for member in members_of(one))
+    chosen = tuple(member for one in listed for member in members_in(one))
     if not chosen:
         raise ValueError("types must not be empty; None stands for all")
-    known = [base for member in members_of(codec.kind) if _is_plain_class(member) for base in member.__mro__]
+    known = [base for member in members_in(codec.kind) if _is_plain_class(member) for base in member.__mro__]
     for one in chosen:
         if one is not NoneType and one not in known:
             raise TypeError(

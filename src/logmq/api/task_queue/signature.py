@@ -3,36 +3,40 @@
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, lru_cache, partial
-from typing import Any, NoReturn, Protocol
+from typing import Any, NamedTuple, NoReturn, Protocol
 
-from msgspec import Raw
+from msgspec import MsgspecError, Raw
 
-from logmq.api.codec.json_values import UNRESOLVED
-from logmq.api.codec.plans import SCALARS
-from logmq.api.task_queue.celery_habits import advice_on_options
-from logmq.api.task_queue.conversion.annotations import resolved
-from logmq.api.task_queue.conversion.refusals import (
+from logmq.api.codec.annotated.annotations import resolved
+from logmq.api.codec.annotated.changes import Change
+from logmq.api.codec.annotated.refusals import (
     advice_on_rows,
     fault_in_type,
     path_of_fault,
     reason,
     reason_without_secrets,
 )
-from logmq.api.task_queue.conversion.schemas import validation_error_in
-from logmq.api.task_queue.conversion.secrets import has_secrets
-from logmq.api.task_queue.conversion.values import ValueType
+from logmq.api.codec.annotated.schemas import validation_error_in
+from logmq.api.codec.annotated.secrets import has_secrets
+from logmq.api.codec.annotated.values import ValueType
+from logmq.api.codec.json_values import UNRESOLVED
+from logmq.api.codec.plans import SCALARS
+from logmq.api.refusals import RefusedTypeError
+from logmq.api.task_queue.celery_habits import advice_on_options
 from logmq.api.task_queue.keys import argument_input
 from logmq.api.task_queue.keywords import unpacked_keywords
 from logmq.api.task_queue.messages import Call
 from logmq.diagnostics.log_relay import logger
+from logmq.limits import JOB_RESULT_PROBLEM_LENGTH_MAX
 from logmq.values.signatures import signature_of
-from logmq.wire.changed_results import changed_result, problem_of_result
 from logmq.wire.masking import JsonPath, announcement
 
 _log = logger("logmq.jobs")
 
 _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _NAMED = (inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+_FAULTS_OF_VALUES = (TypeError, ValueError, OverflowError, RecursionError, MsgspecError)
+"""Any other error of a serializer or a validator, such as a lost connection, may be gone in a job's next attempt."""
 _RETURN = "return"
 _SHAPES_MAX = 32
 """For each task, so many ways of passing its arguments are checked only once."""
@@ -64,6 +68,14 @@ class SignatureOptions(Protocol):
     @property
     def provided(self) -> frozenset[str]:
         """The parameters whose values come from middleware."""
+
+
+class EncodedResult(NamedTuple):
+    """The JSON of a return value."""
+
+    json: Raw
+    problem: str | None = None
+    """What JSON has changed about the value, if the task does not accept such changes."""
 
 
 class TaskSignature:
@@ -234,16 +246,25 @@ class TaskSignature:
         default = inspect.Parameter.empty if declared is None else declared.default
         return argument_input(self._types[parameter].as_received(sent, stored), stored, default)
 
-    def encode_result(self, value: object) -> Raw:
+    def encode_result(self, value: object) -> EncodedResult:
         """Check and encode a return value. If JSON would change the value, the result says so. Raises: TypeError."""
-        return self._encode(_RETURN, value)
+        kind = self._return_type
+        try:
+            stored, change = kind.encode(value)
+        except Exception as error:  # the user's serializers and validators may raise anything
+            self._refuse(_RETURN, value, error)
+        if change is None or not self._refuses_changes:
+            return EncodedResult(Raw(stored))
 
-    def decode_result(self, result: Raw) -> Any:
+        problem = self._problem_of(_RETURN, change)[:JOB_RESULT_PROBLEM_LENGTH_MAX]
+        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
+        return EncodedResult(Raw(stored), problem)
+
+    def decode_result(self, result: EncodedResult) -> Any:
         """Check and decode a return value. Raises: TypeError."""
-        stored = bytes(result)
-        if (problem := problem_of_result(stored)) is not None:
-            raise TypeError(problem)
-        return self._decode(_RETURN, stored)
+        if result.problem is not None:
+            raise TypeError(result.problem)
+        return self._decode(_RETURN, bytes(result.json))
 
     def _convert[T](
         self, convert: Callable[[str, Any], T], args: Sequence[object], kwargs: Mapping[str, object]
@@ -259,7 +280,9 @@ class TaskSignature:
     def _match(self, positional_count: int, *keywords: str) -> list[str]:
         """Check the shape of a call, and return the parameter of each positional argument. Raises: TypeError."""
         for name in self.provided.intersection(keywords):
-            raise TypeError(f"the argument {name} of task {self._name} is provided by middleware, so leave it out")
+            raise RefusedTypeError(
+                f"the argument {name} of task {self._name} is provided by middleware, so leave it out"
+            )
         try:
             bound = self._signature.bind(*range(positional_count), **dict.fromkeys(keywords))
             if self._keywords is not None:
@@ -267,7 +290,7 @@ class TaskSignature:
         except TypeError as error:
             known = self._signature.parameters.keys() | self._named.keys()
             advice = advice_on_options([name for name in keywords if name not in known])
-            raise TypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
+            raise RefusedTypeError(f"task {self._name} does not take these arguments: {error}{advice}") from None
         return self._positional + [self._other_positional] * (positional_count - len(self._positional))
 
     def _type(self, parameter: str) -> ValueType:
@@ -275,33 +298,33 @@ class TaskSignature:
         return self._return_type if parameter == _RETURN else self._types[parameter]
 
     def _encode(self, parameter: str, value: object) -> Raw:
-        """The JSON of one argument, or of the return value. Raises: TypeError, also if an argument would change."""
+        """The JSON of one argument. Raises: TypeError, also if the argument would change."""
         kind = self._type(parameter)
         try:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
-            self._refuse(parameter, value, error)
-        if change is None or not self._refuses_changes:
-            return Raw(stored)
+            is_incurable = isinstance(error, _FAULTS_OF_VALUES)
+            self._refuse(parameter, value, error, RefusedTypeError if is_incurable else TypeError)
+        if change is not None and self._refuses_changes:
+            raise RefusedTypeError(self._problem_of(parameter, change))
+        return Raw(stored)
 
+    def _problem_of(self, parameter: str, change: Change) -> str:
+        """Say what JSON changes about an argument or the return value, and what to do about that."""
         what = f"{self._describe(parameter, change.path)} {change.what} when it is stored as JSON"
-        problem = f"{what}; {change.remedy}. To accept such changes, give the task strict=False"
-        if parameter != _RETURN:
-            raise TypeError(problem)
-        self._warn_once(_RETURN, f"its jobs are done, but their result() raises: {problem}")
-        return Raw(changed_result(problem, stored))
+        return f"{what}; {change.remedy}. To accept such changes, give the task strict=False"
 
     def _warn_once(self, parameter: str, message: str) -> None:
         if parameter not in self._reported:
             self._reported.add(parameter)
             _log.warning("task %s: %s", self._name, message)
 
-    def _refuse(self, parameter: str, value: object, error: Exception) -> NoReturn:
+    def _refuse(self, parameter: str, value: object, error: Exception, kind: type[TypeError] = TypeError) -> NoReturn:
         """Raise the TypeError for a value that cannot be stored as JSON, without revealing any secret in it."""
         problem = f"cannot store {self._describe(parameter, path_of_fault(error, value))}"
         if validation_error_in(error) and (self._type(parameter).declares_secrets or has_secrets(value)):
-            raise TypeError(f"{problem}: {reason_without_secrets(error)}") from None
-        raise TypeError(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
+            raise kind(f"{problem}: {reason_without_secrets(error)}") from None
+        raise kind(f"{problem}: {reason(error)}{advice_on_rows(value)}") from error
 
     def _decode(self, parameter: str, stored: bytes, *, hides_secrets: bool = False) -> Any:
         """Convert JSON to the type of a parameter, or of the return value. Raises: TypeError."""

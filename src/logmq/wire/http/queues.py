@@ -196,6 +196,8 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     `history` has those of all its attempts. `topic` is given if the job was found in any queue of its group.
     `masked` says that `record` has `**********` in place of secret arguments.
 
+    `result_problem` says that `result` is not what the task has returned, and what JSON has changed about that value.
+
     `bookmark` is what the job has saved for its next run. `snoozes` and `interruptions` count the runs that used no
     attempt. Once the job has ended, they are in `ended`.
 
@@ -228,6 +230,7 @@ class JobAnswer(Struct, frozen=True, omit_defaults=True):
     interruptions: int = 0
     tree: str | None = None
     enqueued_by: str | None = None
+    result_problem: str | None = None
 
     @property
     def has_ended(self) -> bool:
@@ -336,6 +339,7 @@ class OverrideList(Struct, frozen=True):
 
 
 JobIds = Annotated[list[str], Meta(min_length=1, max_length=JOBS_TAKEN_MAX)]
+_IF_STATE = Meta(description="with `ids`: the state in which they were seen; if one is in another, none is changed")
 
 
 class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -347,6 +351,7 @@ class JobsToRetry(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
     out_of_order: Annotated[bool, Meta(description="also retry events that later ones of their key have overtaken")] = (
         False
     )
+    if_state: Annotated[RetriedState, _IF_STATE] | None = None
 
 
 class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -355,12 +360,21 @@ class JobsToCancel(Struct, frozen=True, forbid_unknown_fields=True, omit_default
     ids: JobIds | None = None
     states: Annotated[list[DroppedState], Meta(min_length=1)] | None = None
     running: bool = False
+    if_state: Annotated[CountedState, _IF_STATE] | None = None
 
 
-class JobCount(Struct, frozen=True):
-    """The number of jobs that were changed."""
+class JobCount(Struct, frozen=True, omit_defaults=True):
+    """The number of jobs that were changed. A retry has `skipped` so many members of cancelled trees."""
 
     count: int
+    skipped: int = 0
+
+
+def skipped_warning(count: int) -> str:
+    """What to tell the user of a retry that has skipped so many jobs."""
+    if count == 1:
+        return "1 job was not retried, since its tree was cancelled"
+    return f"{count:,} jobs were not retried, since their trees were cancelled"
 
 
 class NewJob(Struct, frozen=True):

@@ -114,6 +114,7 @@ class Scanned(Struct, frozen=True, array_like=True, gc=False, tag=4):
     expired_tree_ids: list[str] = []
     expired_trees: list[str] = []
     key_pauses: dict[int, int] = {}
+    failed_deadlines: bytes = b""
     bundled_range: Range | None = None
     bundles: list[BundlePlace] = []
     copied_end: int = 0

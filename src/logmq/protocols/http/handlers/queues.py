@@ -25,6 +25,7 @@ from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.protocols.jobs import opened, opening
 from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
+from logmq.wire.changed_results import split_result
 from logmq.wire.http.queues import (
     CountersAnswer,
     FindJobQuery,
@@ -59,6 +60,8 @@ from logmq.wire.job_state import (
 )
 from logmq.wire.jobs import JobId, JobReport, ParentReport, QueueReport
 from logmq.wire.masking import SecretParameters, masked
+from logmq.wire.protocol import HTTP_PARAMETER, PREVIOUS_PROTOCOL
+from logmq.wire.protocol_4 import with_marked_result
 from logmq.wire.searched_messages import without_notes
 
 _AUDITED_IDS_MAX = 10
@@ -273,6 +276,8 @@ async def _described(request: Request, query: JobQuery, topic: str, id: JobId) -
     access.require(Operation.READ, ResourceType.TOPIC, topic)
     await _charge_results(request, [job])
     (answer,) = await _job_answers(context, topic, [job], view_of(query, query.values), with_secrets=query.secrets)
+    if request.scope.get(HTTP_PARAMETER) == PREVIOUS_PROTOCOL:
+        answer = with_marked_result(answer)
     return replace(answer, history=job.history) if query.history else answer
 
 
@@ -327,6 +332,7 @@ async def _job_answers(
 def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
     task, uuid = job.identity()
     tree, enqueued_by = job.place_in_tree()
+    result, result_problem = split_result(job.result)
     return JobAnswer(
         str(job.id),
         job.word,
@@ -338,7 +344,7 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
         job.lock_expires_ms,
         record,
         outcome=job.outcome,
-        result=None if job.result is None else msgspec.Raw(job.result),
+        result=None if result is None else msgspec.Raw(result),
         progress=None if job.progress is None else msgspec.Raw(job.progress),
         snooze_reason=job.snooze_reason or None,
         uuid=uuid,
@@ -351,6 +357,7 @@ def _job_answer(job: JobReport, record: RecordAnswer | None) -> JobAnswer:
         interruptions=job.interruptions,
         tree=tree,
         enqueued_by=enqueued_by,
+        result_problem=result_problem,
     )
 
 
@@ -360,6 +367,7 @@ async def retry_jobs(request: Request) -> Response:
     queues, queue = context_of(request).broker.queues, queue_of(request)
     request_id = request_id_of(request, body)
     topics = await _readable_topics(request, *queue)
+    skipped_counts: list[int] = []
     count = await queues.retry(
         *queue,
         ids or None,
@@ -368,8 +376,9 @@ async def retry_jobs(request: Request) -> Response:
         topics,
         is_fresh=body.fresh,
         is_out_of_order=body.out_of_order,
+        on_skipped=skipped_counts.append,
     )
-    return answer_json(JobCount(count))
+    return answer_json(JobCount(count, sum(skipped_counts)))
 
 
 async def cancel_jobs(request: Request) -> Response:
@@ -379,7 +388,7 @@ async def cancel_jobs(request: Request) -> Response:
         raise InvalidInput(
             'running jobs are cancelled by their ids, as in {"ids": ["0-17"], "running": true}', "running"
         )
-    if body.running:
+    if body.running and body.if_state is None:
         states = list(COUNTED_STATES)
     context, queue = context_of(request), queue_of(request)
     async with opening(context.broker, context.security, session_of(request), *queue):
@@ -398,11 +407,14 @@ def request_id_of(request: Request, body: object) -> str:
 
 
 async def _chosen(request: Request, body: JobsToRetry | JobsToCancel) -> tuple[list[JobId], list[CountedState]]:
-    """The ids or the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
+    """The ids and the states that the body names, which also go into the audit log. Raises: InvalidInput, Fault."""
     if (body.ids is None) == (body.states is None):
         raise InvalidInput('name either some jobs, as in {"ids": ["0-17"]}, or all, as in {"states": ["failed"]}')
+    if body.if_state is not None and body.ids is None:
+        raise InvalidInput("if_state is a condition on the jobs in ids; to choose all jobs, use states", "if_state")
+
     ids = await _resolved_ids(request, body.ids or [])
-    states: list[CountedState] = sorted(set(body.states or ()))
+    states: list[CountedState] = [body.if_state] if body.if_state else sorted(set(body.states or ()))
     about(request, f"{'/'.join(queue_of(request))} {_shown(ids) if ids else 'all ' + ','.join(states)}")
     return ids, states
 

@@ -149,8 +149,7 @@ async def test_a_child_keeps_the_result_of_the_job_that_did_the_work_of_its_pare
 async def test_a_child_keeps_the_result_of_a_job_whose_duplicate_is_still_unread(rig: Rig) -> None:
     await prepare(rig)
     await rig.configure(queue_deduplication_window_ms="1h")
-    await rig.broker.queues.open("idle", CHILDREN)  # its unread backlog keeps the message of the original
-    await enqueue(rig, CHILDREN, delay="1h")
+    await enqueue(rig, CHILDREN, delay="1h")  # this job is copied aside, so retention deletes the original's message
     await enqueue(rig, CHILDREN, dedup_id="same")
     (job,) = await rig.take(topic=CHILDREN, wait_ms=5000)
     await rig.broker.queues.workers.acknowledge(GROUP, "w", [Ack(CHILDREN, 0, [1], Outcome.DONE, job.token, json=b"1")])
@@ -313,3 +312,19 @@ async def test_a_late_copy_does_not_hide_a_newer_end(rig: Rig) -> None:
     await append(rig, RESULTS, copies[-1])
     ends = await results_of(rig).last_ends([parent], [], with_results=False)
     assert ends[parent].record.error == "again"
+
+
+@pytest.mark.parametrize("has_sought", [False, True])
+@on_both_engines_slowly
+async def test_a_duplicate_names_the_uuid_of_an_original_whose_message_is_deleted(rig: Rig, has_sought: bool) -> None:
+    await prepare(rig)
+    await rig.configure(queue_deduplication_window_ms="1h", queue_result_retention_ms="1h")
+    original = await run(rig, b"1", dedup_id="same")
+    if has_sought:  # the original's record is then from an earlier version of the queue
+        await rig.broker.queues.seek(GROUP, TOPIC, {0: 1})
+    await rig.maintain(14)
+    assert await rig.read(TOPIC) == []
+
+    await enqueue(rig, dedup_id="same")
+    assert await rig.take(wait_ms=500) == []
+    assert (await rig.broker.queues.job(GROUP, TOPIC, JobId(0, 1))).ended.duplicate_of == original

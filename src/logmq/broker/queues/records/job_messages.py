@@ -9,6 +9,7 @@ An `Enqueued` is what a record takes from one message. A `Place` is a partition 
 import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
 
@@ -22,6 +23,7 @@ from logmq.broker.queues.storing.stored_ends import (
     StoredEnd,
     jobs_of,
 )
+from logmq.errors import Damaged
 from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId
 
@@ -78,7 +80,21 @@ class JobMessages:
             # A worker's report of a run is about exactly one job.
             if end.reported_finish_ms is not None:
                 await self._add_acknowledged(JobId(end.partition, end.offsets[0]), messages)
+        await self._add_originals(results, messages)
         return messages
+
+    async def _add_originals(self, results: Sequence[JobResult], messages: dict[Place, Enqueued]) -> None:
+        """For the originals of duplicates that `messages` lacks, take the uuids from their records.
+
+        A record that has expired is kept for children, and found again, only by its uuid.
+        """
+        originals = {one.end.original for one in results if one.end is not None and one.end.original is not None}
+        for id in sorted(originals.difference(messages)):
+            with suppress(Damaged):  # the duplicate then names its original by the id
+                record = await self._topic.last_record_of(JobId(*id))
+                if record is not None:
+                    messages[id] = Enqueued(record.task, record.uuid, record.enqueued_ms)
+            await asyncio.sleep(0)
 
     async def _add_acknowledged(self, id: JobId, messages: dict[Place, Enqueued]) -> None:
         """If `messages` lacks a job, take its task and uuid from the provisional record of its acknowledgement.

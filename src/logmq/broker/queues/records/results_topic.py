@@ -5,6 +5,7 @@ storing/stored_ends.py draws the messages of this topic.
 
 from collections.abc import AsyncGenerator, Collection
 from contextlib import aclosing, suppress
+from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -27,6 +28,7 @@ from logmq.model import Format, TopicMetadata, TopicPartition
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.calls import all_stored
 from logmq.storage.engine import Append
+from logmq.wire.job_records import JobRecord
 from logmq.wire.jobs import JobId
 
 BATCH_SIZE = 64 * KIB
@@ -126,6 +128,22 @@ class ResultsTopic:
                     end = stored_end_of(message)
                     if end is not None and self.is_kept(end, expired_ms):
                         yield FoundEnd(message.offset, end)
+
+    async def last_record_of(self, id: JobId) -> JobRecord | None:
+        """The newest record that the topic has of a job, even if that has expired. Raises: Damaged, Unavailable."""
+        try:
+            index = self.index_of(await self._logs.topics.find(self.name))
+        except UnknownTopic:
+            return None
+
+        ends: list[StoredEnd] = []
+        async with aclosing(index.messages_of(id)) as blocks:
+            async for messages in blocks:
+                ends += filter(None, [stored_end_of(message, accepts_copy=True) for message in messages])
+                if any(end.version == self._state.version for end in ends):
+                    break
+        # A copy may follow the records of a later job with the same id, which has a later version.
+        return max(ends, key=attrgetter("version")).record if ends else None
 
     async def last_stored(
         self, uuids: Collection[str], damage: list[Damaged], *, with_results: bool

@@ -103,8 +103,9 @@ class Retention:
         """Logs with a limit to their size."""
         self._oldest: dict[PartitionLog, DatedOffset] = {}
         """For logs with a limit to their age, the start at which they were last read."""
-        self._jumps = jump_note.read(files)
-        self._noted_jumps = self._jumps
+        self.jumps = jump_note.read(files)
+        """How the clock was set forward. A backup reads this on the commit thread."""
+        self._noted_jumps = self.jumps
 
     def watch(self, logs: Iterable[PartitionLog]) -> None:
         """Apply the settings of these logs, which are new or have changed."""
@@ -137,7 +138,7 @@ class Retention:
         appends and of other segments follow with the next checkpoint.
         """
         self._started_ms += change_ms
-        self._jumps = self._jumps.after(change_ms, self._clock.now_ms())
+        self.jumps = self.jumps.after(change_ms, self._clock.now_ms())
         await self._note_jumps()
 
         # Logs with retention come first, since wrong times can cost them records.
@@ -151,7 +152,7 @@ class Retention:
 
     async def _note_jumps(self) -> None:
         """Store how the clock was set forward, unless that is stored already."""
-        jumps = self._jumps
+        jumps = self.jumps
         if jumps != self._noted_jumps:
             with suppress(OSError):  # the disk may be full, and the next `check_all` tries again
                 await self._maintenance.between_checkpoints(partial(jump_note.write, self._files, jumps))
@@ -208,7 +209,7 @@ class Retention:
                 return start
             if self._unheld_end(log) <= start:
                 return start
-            cutoffs = Cutoffs.of(settings.retention_ms, self._clock.now_ms(), self._jumps)
+            cutoffs = Cutoffs.of(settings.retention_ms, self._clock.now_ms(), self.jumps)
 
             oldest = self._oldest.get(log)
             if oldest is None or oldest.offset != start:

@@ -35,6 +35,7 @@ from msgspec.structs import asdict, replace
 from logmq.errors import StartupError
 from logmq.model import Format, Octets, TopicPartition
 from logmq.records.checksum import crc32c
+from logmq.storage.expiry import NO_JUMPS, ClockJumps
 from logmq.storage.local import checkpoint
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.index import IndexEntry
@@ -216,6 +217,8 @@ class Point(Struct, frozen=True):
     """The contents of `meta.sqlite`; see `SqliteMeta.frozen`."""
     skipped: int = 0
     """How many earlier changes are merged into this one. Their points cannot be restored."""
+    clock_jumps: ClockJumps = NO_JUMPS
+    """The contents of `date.jumps`, also in a change."""
 
     def followed_by(self, change: Point) -> Point:
         """The next point, if this is a whole one."""

@@ -20,12 +20,13 @@ from msgspec import Struct
 
 from logmq.config import Config
 from logmq.limits import JOURNAL_FIRST_FILE_SIZE, MIB, OPEN_FILES_MAX, WORK_THREADS
-from logmq.model import TopicMetadata, TopicPartition, is_internal
+from logmq.model import BUNDLES_TOPIC_PREFIX, INTERNAL_TOPICS, TopicMetadata, TopicPartition
 from logmq.records.codec import CODECS
 from logmq.runtime.clock import SYSTEM_CLOCK
 from logmq.runtime.threads import ThreadPool
 from logmq.storage.compaction.due import Compacted
-from logmq.storage.local import checkpoint
+from logmq.storage.expiry import NO_JUMPS
+from logmq.storage.local import checkpoint, jump_note
 from logmq.storage.local.backup.catalog import Found, StoredObject, find_point, has_expired, list_objects, show_time
 from logmq.storage.local.backup.download import Download, Hole
 from logmq.storage.local.backup.format import (
@@ -51,6 +52,7 @@ from logmq.storage.local.names import (
     CHECKPOINT_NEW,
     COMPACTED,
     COMPACTED_NEW,
+    DATE_JUMPS,
     META,
     RESTORING,
     SEAL,
@@ -70,6 +72,8 @@ from logmq.values.similar_names import did_you_mean
 _FILLER = b"\x7f"
 """Takes the place of lost bytes. Zeros would pass for empty messages if the index were lost, too."""
 _CHECK_DESCRIPTORS_MAX = 128
+_BUNDLES_STEM_SIZE = 200
+"""So much of the name of a topic of bundles is never cut off to make room for its hash."""
 _POINTS_TRIED_MAX = 5
 """A restore that is slower than the broker's writes would never catch up."""
 _META_FILES = tuple(META + suffix for suffix in ("", "-wal", "-shm", "-journal"))
@@ -80,6 +84,7 @@ _OTHER_FILES = (
     CHECKPOINT_NEW,
     COMPACTED,
     COMPACTED_NEW,
+    DATE_JUMPS,
     UNCONFIRMED,
     journal_name(1),
 )
@@ -216,7 +221,13 @@ def select(point: Point, topics: Collection[str]) -> dict[TopicPartition, Stored
             question = did_you_mean(topic, {one.topic for one in logs})
             advice = question or "if it was deleted, choose a time before that with --until"
             raise BackupError(f"the backup has no topic {topic!r} at {show_time(point.time_ms)}; {advice}")
-    return {one: log for one, log in logs.items() if not topics or one.topic in topics or is_internal(one.topic)}
+    return {one: log for one, log in logs.items() if not topics or _is_restored_with(one.topic, topics)}
+
+
+def _is_restored_with(name: str, topics: Collection[str]) -> bool:
+    """Whether a topic is one of the chosen `topics`, an internal table, or may have the bundles of a chosen topic."""
+    stems = tuple([f"{BUNDLES_TOPIC_PREFIX}{topic}."[:_BUNDLES_STEM_SIZE] for topic in topics])
+    return name in topics or name in INTERNAL_TOPICS or name.startswith(stems)
 
 
 def size_of(logs: Mapping[TopicPartition, StoredLog]) -> int:
@@ -386,6 +397,8 @@ def _finish(files: Files, point: Point, logs: Mapping[TopicPartition, StoredLog]
     states = {log.log_id: log.state() for log in logs.values()}
     create_journal_file(files, 1, JOURNAL_FIRST_FILE_SIZE, beside_commits=False)
     notes.write(files, {log.log_id: Compacted() for log in logs.values() if log.was_compacted})
+    if point.clock_jumps != NO_JUMPS:
+        jump_note.write(files, point.clock_jumps)
     checkpoint.write(files, checkpoint.Checkpoint(point.commit, point.time_ms, states))
     files.unlink(RESTORING)
     files.sync_names()

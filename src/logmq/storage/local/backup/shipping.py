@@ -280,6 +280,7 @@ class Shipper:
             deletions=self._deletions,
             logs=logs,
             rows=rows,
+            clock_jumps=snapshot.clock_jumps,
         )
         return last.followed_by(change), change
 

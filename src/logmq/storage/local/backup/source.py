@@ -16,6 +16,7 @@ from msgspec import Struct
 from logmq.model import TopicPartition
 from logmq.runtime.clock import Clock
 from logmq.storage.conversion import CopySpec, Gate
+from logmq.storage.expiry import ClockJumps
 from logmq.storage.local.checkpoint import LogCheckpoint
 from logmq.storage.local.checkpointer import state_of
 from logmq.storage.local.commit import Commits
@@ -85,6 +86,7 @@ class Snapshot(Struct, frozen=True):
     dropped: set[TopicPartition]
     rows: Mapping[str, str]
     """All of `meta.sqlite`; the same object for as long as it does not change."""
+    clock_jumps: ClockJumps
 
 
 class Source:
@@ -161,7 +163,14 @@ class Source:
             if known.get(partition) != version and not isinstance(log.spec, CopySpec):
                 count = len(segments[-1].index)
                 changed.append(LogSnapshot(log, version, segments, log.index_changes, end, count, state_of(log, end)))
-        return Snapshot(self.commit, self._clock.now_ms(), changed, known.keys() - self._logs.keys(), rows)
+        return Snapshot(
+            commit=self.commit,
+            time_ms=self._clock.now_ms(),
+            changed=changed,
+            dropped=known.keys() - self._logs.keys(),
+            rows=rows,
+            clock_jumps=self._maintenance.retention.jumps,
+        )
 
     def read[T](self, snapshot: LogSnapshot, segment: Segment, read: Callable[[], T]) -> T:
         """What `read` finds in the files of a segment. For the backup thread. Raises: Outdated, OSError."""

@@ -340,6 +340,7 @@ export interface components {
             partition: number;
             offset: number;
             from?: number | null;
+            skip_copies?: boolean;
         };
         Reset: {
             topic: string;

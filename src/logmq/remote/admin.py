@@ -197,9 +197,12 @@ def delete_group(server: Address, name: str) -> None:
     _change(server, lambda client: client.forget(name), lambda: DELETE_GROUP(group=name))
 
 
-def set_offsets(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> None:
-    """Commit the offsets of several partitions: all or none, unless the port has no HTTP."""
-    body = NewOffsets([OffsetChange(topic, index, offset) for index, offset in offsets.items()])
+def set_offsets(server: Address, name: str, topic: str, offsets: Mapping[int, int], *, skip_copies: bool) -> None:
+    """Commit the offsets of several partitions: all or none, unless the port has no HTTP.
+
+    With `skip_copies`, a queue also skips its copied jobs if an offset is the start of its log.
+    """
+    body = NewOffsets([OffsetChange(topic, index, at, skip_copies=skip_copies) for index, at in offsets.items()])
     try:
         call(server, SET_OFFSETS(body, group=name))
     except NoListing as no_http:

@@ -189,8 +189,12 @@ class Admin:
         found = await positions.resolve(self._cluster, extent, position)
         if isinstance(position, Mapping):  # the other partitions stay where they are
             found = {index: offset for index, offset in found.items() if index in position}
-        offsets = NewOffsets([OffsetChange(topic, index, offset) for index, offset in found.items()])
-        await self.call(f"move group {group}", SET_OFFSETS(offsets, group=group))
+
+        changes = []
+        for index, offset in found.items():
+            wanted = position[index] if isinstance(position, Mapping) else position
+            changes.append(OffsetChange(topic, index, offset, skip_copies=wanted == "latest"))
+        await self.call(f"move group {group}", SET_OFFSETS(NewOffsets(changes), group=group))
 
     async def delete_group(self, name: str) -> None:
         """Delete a group."""

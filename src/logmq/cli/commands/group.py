@@ -180,7 +180,7 @@ def seek(
             return
     if is_handler:
         group_positions.prepare_for_handlers(server, name, target.topic)
-    admin.set_offsets(server, name, target.topic, offsets)
+    admin.set_offsets(server, name, target.topic, offsets, skip_copies=position == "latest")
     for index, number in offsets.items():
         click.echo(f"group {name} continues from {number} in {target.topic}/{index}", err=True)
 

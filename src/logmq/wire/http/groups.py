@@ -144,10 +144,14 @@ class NewOffset(Struct, frozen=True, forbid_unknown_fields=True):
     offset: Offset
 
 
-class OffsetChange(NewOffset, frozen=True, forbid_unknown_fields=True, rename={"origin": "from"}):
+class OffsetChange(NewOffset, frozen=True, forbid_unknown_fields=True, omit_defaults=True, rename={"origin": "from"}):
     """A new offset. With `from`, as the dry run of a reset has returned it, the group must still be at that offset."""
 
     origin: Offset | UnsetType | None = UNSET
+    skip_copies: Annotated[
+        bool,
+        Meta(description="let a queue skip its copied jobs before an offset that is not after the log's start"),
+    ] = False
 
 
 class NewOffsets(Struct, frozen=True, forbid_unknown_fields=True):

@@ -279,6 +279,20 @@ async def test_the_jobs_of_an_unreadable_bundle_can_be_given_up(rig: SingleRig) 
 
 
 @on_one_broker
+async def test_the_report_suggests_repeating_a_deletion_that_has_stopped_halfway(rig: SingleRig) -> None:
+    await create(rig)
+    await leave(rig, b"a", b"done")
+    await age(rig)
+    await served(rig).bundles.topic.drop()
+    await rig.restart(crash=True)
+    assert await work(rig) == []
+    assert "if an attempt to delete the queue or its topic has failed, repeat that deletion" in await problems(rig)
+
+    await rig.broker.queues.delete(GROUP, TOPIC)
+    assert not rig.broker.queue_registry.of_group(GROUP)
+
+
+@on_one_broker
 async def test_a_queue_without_its_state_waits_for_unreadable_bundles(rig: SingleRig) -> None:
     await create(rig)
     await leave(rig, b"old job", b"done")

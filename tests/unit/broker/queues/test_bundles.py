@@ -47,6 +47,7 @@ from logmq.broker.queues.messages.reading import JobReader
 from logmq.broker.queues.messages.selection import Selection
 from logmq.broker.queues.records import job_index
 from logmq.broker.queues.state.bundle_places import place_from, replace_places
+from logmq.broker.queues.state.changes import MessagesCopied
 from logmq.broker.queues.state.values import BundlePlace, Range
 from logmq.broker.queues.tools import search_logs
 from logmq.broker.queues.tools.selection import JobSelection
@@ -54,7 +55,7 @@ from logmq.config.quantities import DAY, HOUR
 from logmq.errors import InternalTopic
 from logmq.limits import BUNDLE_CACHE_SIZE, KIB, MIB
 from logmq.model import Format, TopicPartition
-from logmq.records.records import batch_of, encode_values
+from logmq.records.records import BatchRecord, batch_of, encode, encode_values
 from logmq.storage.engine import Append
 from logmq.storage.sole_member import SoleMember
 from logmq.wire.job_records import new_uuid
@@ -136,6 +137,24 @@ async def test_a_bundle_is_limited_in_size_unless_it_has_a_single_message(rig: R
     await rig.maintain(4)
     assert await is_empty(rig)
     assert await work(rig) == values
+
+
+@on_both_engines
+async def test_retention_inside_a_batch_takes_no_old_job_that_lacks_a_copy(rig: Rig) -> None:
+    """As after an import, records that are long overdue share their batch with new ones."""
+    await create(rig, retention_ms="1h")
+    now_ms = rig.clock.now_ms()
+    ages_ms = {b"done 1": DAY, b"a": DAY, b"done 2": DAY, b"b": 0, b"done 3": 0}
+    records = [BatchRecord(at, now_ms - age_ms, None, value) for at, (value, age_ms) in enumerate(ages_ms.items())]
+    await rig.broker.records.append([Append(PARTITION, encode(records), (0,), (0,), len(records), now_ms)])
+    jobs = await rig.take(9, wait_ms=1000)
+    await rig.ack(*jobs[::2])
+    await rig.ack(*jobs[1::2], outcome=Outcome.RETURN, duration_ms=DAY)
+    await age(rig)
+    assert [record.value for record in await rig.read(TOPIC)] == [b"b", b"done 3"]
+
+    await rig.restart(crash=True)
+    assert await work(rig) == [b"a", b"b"]
 
 
 @on_one_broker
@@ -279,6 +298,18 @@ async def test_bundles_are_kept_for_an_hour_and_outlast_a_long_stop(rig: SingleR
     await rig.start()
     await rig.store.maintain()
     await rig.maintain(4)
+    assert await work(rig) == [b"a"]
+
+
+@on_one_broker
+async def test_an_overdue_bundle_stays_until_it_is_renewed(rig: SingleRig) -> None:
+    await create(rig)
+    await leave(rig, b"a", b"done")
+    await age(rig)
+    async with served(rig).bundles._lock:  # no pass can renew it
+        skip(3 * 3600)
+        await rig.maintain(6)
+        assert await copies(rig) == [[b"a"]]
     assert await work(rig) == [b"a"]
 
 
@@ -514,6 +545,40 @@ async def test_deleting_some_messages_keeps_the_other_copies(rig: Rig) -> None:
     assert sorted(await work(rig)) == [b"a", b"b"]
 
 
+@on_one_broker
+async def test_a_deletion_renews_no_bundle_after_the_last_that_has_deleted_messages(rig: Rig) -> None:
+    await create(rig, partitions=3)
+    await leave(rig, b"done", b"secret", b"done")
+    await leave(rig, b"b", b"done", partition=1)
+    await age(rig)
+    for index, offset in [(0, 0), (0, 1), (2, 0)]:
+        await rig.broker.trim(TopicPartition(TOPIC, index), offset)
+        await make_pass(rig)
+    assert [bundle.offset for bundle in await rig.read(BUNDLES)] == [0, 1]
+
+    for _ in range(2):
+        await rig.broker.trim(PARTITION, 2)
+        await make_pass(rig)
+        assert [bundle.offset for bundle in await rig.read(BUNDLES)] == [1]
+    await asyncio.sleep(2)
+    assert await work(rig) == [b"b"]
+
+
+@on_one_broker
+async def test_a_deletion_erases_a_replaced_bundle_between_others(rig: Rig) -> None:
+    await create(rig, partitions=2)
+    await leave(rig, b"a", b"done")
+    await leave(rig, b"secret", b"done", partition=1)
+    await age(rig)
+    await rig.broker.queues.cancel(GROUP, TOPIC, [JobId(1, 0)])
+    queue = served(rig).queue
+    queue.apply(MessagesCopied(queue.state.number, 1, Range(0, 2), [], 2))  # as a renewal of only that bundle would
+
+    await rig.broker.trim(TopicPartition(TOPIC, 1), 2)
+    await make_pass(rig)
+    assert await copies(rig) == [[b"a"]]
+
+
 @pytest.mark.parametrize("deleted", ["topic", "queue"])
 @on_both_engines
 async def test_the_bundles_go_with_their_topic_or_queue(rig: Rig, deleted: str) -> None:
@@ -554,8 +619,8 @@ async def test_no_client_can_change_the_topic_of_bundles(rig: Rig) -> None:
 
 @pytest.mark.parametrize(
     ("offset", "values"),
-    [(0, [b"a", b"b", b"new"]), (1, [b"b", b"new"]), (4, [b"a", b"b", b"new"]), (5, [])],
-    ids=["zero", "among the copies", "earliest", "latest"],
+    [(0, [b"a", b"b", b"new"]), (1, [b"b", b"new"]), (4, [b"new"]), (5, [])],
+    ids=["zero", "among the copies", "start of the log", "end of the log"],
 )
 @on_one_broker
 async def test_a_seek_drops_only_the_copied_jobs_that_it_skips(rig: Rig, offset: int, values: list[bytes]) -> None:
@@ -570,6 +635,32 @@ async def test_a_seek_drops_only_the_copied_jobs_that_it_skips(rig: Rig, offset:
     await rig.restart(crash=True)
     await age(rig)
     assert sorted(await work(rig)) == sorted([*values, b"other"])
+
+
+@pytest.mark.parametrize("offset", [2, 4], ids=["earlier start", "present start"])
+@on_both_engines
+async def test_a_seek_to_what_a_client_takes_for_the_start_keeps_all_copies(rig: Rig, offset: int) -> None:
+    await create(rig)
+    await leave(rig, b"a", b"done", b"b", b"done")
+    await age(rig)
+    await rig.broker.queues.seek(GROUP, TOPIC, {0: offset}, keeps_copies_in=[0])
+    assert await work(rig) == [b"a", b"b"]
+
+
+@both_formats
+@on_one_broker
+async def test_copies_stand_in_for_messages_that_are_removed_just_after_a_seek(rig: SingleRig, format: Format) -> None:
+    """Retention or compaction may have begun its work under the release point from before the seek."""
+    await create(rig, format)
+    await rig.broker.queues.open("slow", TOPIC)
+    await leave(rig, b"a", b"done")
+    await age(rig)
+    await rig.broker.queues.seek(GROUP, TOPIC, {0: 0})
+    assert await rig.counts() == (2, 0, 0, 0)
+
+    await rig.store.trim(PARTITION, (await bounds(rig)).high_watermark)
+    await rig.restart()
+    assert b"a" in await work(rig)
 
 
 @on_one_broker

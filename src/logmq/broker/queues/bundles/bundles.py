@@ -130,7 +130,7 @@ class Bundles:
                     obstacle = str(error)
 
         if self.topic.exists:
-            await self._note_end(is_outdated=False)
+            await self._note_end()
         if (self._stored_ends, self._stored_point) != (self._current_ends(), self._current_point()):
             await self._store()
         await self._erase_outdated()
@@ -142,14 +142,13 @@ class Bundles:
         if may_delete(queue.topic()) and queue.may_hold:
             await Copier(queue, self.topic, self._store).copy_new(index, await useful_end(queue, index))
 
-    async def _note_end(self, *, is_outdated: bool) -> None:
+    async def _note_end(self) -> None:
         """Store where the topic of bundles ends. An append whose outcome was unknown may have left a bundle there."""
         state = self._state
         end = (await self.topic.bounds()).high_watermark
         self._queue.topic()
-        outdated_end = end if is_outdated else min(end, state.outdated_bundles_end)
-        if (end, outdated_end) != (state.bundles_end, state.outdated_bundles_end):
-            self._queue.apply(BundlesNoted(state.number, end, outdated_end))
+        if end != state.bundles_end:
+            self._queue.apply(BundlesNoted(state.number, end, min(end, state.outdated_bundles_end)))
 
     async def _erase_outdated(self) -> None:
         """Delete the bundles that may have deleted messages, as far as they have been replaced."""
@@ -202,10 +201,30 @@ class Bundles:
             if places_in(jobs.bundles, deleted):
                 queue.apply(MessagesCopied(self._state.number, index, deleted, [], jobs.copied_end))
             if self._reader.knows_all_bundles:
-                await self._note_end(is_outdated=True)  # even replaced bundles may have some of these messages
+                await self._note_end()
+                await self._note_outdated(index, deleted.end)
             await self._store()
             await self._erase_outdated()
-        self._passed_s = float("-inf")
+
+    async def _note_outdated(self, index: int, deleted_end: int) -> None:
+        """Have all bundles erased up to the last that may have a partition's messages before `deleted_end`.
+
+        Those messages have no places any more. So they are in the partition's first bundle, or in replaced bundles.
+        """
+        state = self._state
+        log_start = (await self.topic.bounds()).log_start_offset
+        places = state.partitions[index].bundles
+        has_deleted = bool(places) and await self._reader.has_copies_before(places[0], deleted_end)
+        self._queue.topic()  # a closed queue has forgotten its bundles
+
+        clean = {place.offset for jobs in state.partitions.values() for place in jobs.bundles}
+        if has_deleted:
+            clean.discard(places[0].offset)
+        candidates = range(max(log_start, state.outdated_bundles_end), state.bundles_end)
+        last = next((offset for offset in reversed(candidates) if offset not in clean), None)
+        if last is not None:
+            self._queue.apply(BundlesNoted(state.number, state.bundles_end, last + 1))
+            self._passed_s = float("-inf")  # the next pass is due at once
 
     @asynccontextmanager
     async def deleting(self) -> AsyncIterator[None]:

@@ -181,8 +181,7 @@ class LifeCycle:
     async def seek(self, group: str, name: str, offsets: Mapping[int, int], *, is_kafka: bool) -> None:
         """Let a queue continue at these offsets, forgetting its unfinished jobs in their partitions.
 
-        The copied jobs that a partition's log no longer has stay, unless they are before the offset. Clients give the
-        start of the log for `earliest`, so with that offset all of them stay.
+        The copied jobs that a partition's log no longer has stay, unless they are before the offset.
         Durability: when it returns. Raises: GroupHasMembers, UnknownPartition, OffsetOutOfRange, and as `open`.
         """
         await self._check_offsets(name, offsets)
@@ -207,13 +206,12 @@ class LifeCycle:
         number = queue.state.number
         jobs = queue.state.partitions[index]
         log_start = self._logs.records.bounds(TopicPartition(queue.state.topic, index)).log_start_offset
-        if offset > log_start or not queue.context.queue_reader.may_have_copies(index, 0):
+        if offset >= log_start or not queue.context.queue_reader.may_have_copies(index, 0):
             queue.apply(Sought(number, index, max(offset, log_start), version))
             return
 
-        first_kept = 0 if offset == log_start else offset
-        cursor = max(first_kept, min(jobs.cursor, log_start))  # after a loss of the state, some copies may be unread
-        queue.apply(Purged(number, index, first_kept))
+        cursor = max(offset, min(jobs.cursor, log_start))  # after a loss of the state, some copies may be unread
+        queue.apply(Purged(number, index, offset))
         queue.apply(Sought(number, index, cursor, version, keeps_copied=True))
 
     async def _check_offsets(self, name: str, offsets: Mapping[int, int]) -> None:

@@ -16,7 +16,6 @@ from logmq.broker.queues.intake.new_messages import NewMessages
 from logmq.broker.queues.messages.reading import damaged_range
 from logmq.broker.queues.messages.scanning import scan
 from logmq.broker.queues.messages.window import Window
-from logmq.broker.queues.state.bundle_places import places_in
 from logmq.broker.queues.state.changes import MessagesCopied, MessagesRead
 from logmq.broker.queues.state.values import Anchor, Range
 from logmq.errors import Damaged, LogMQError, OffsetOutOfRange, PartitionUnreadable, Unavailable
@@ -284,8 +283,8 @@ class ChunkReader:
             queue.apply(self._change_for(index, unread, found.span.end))
             return
 
-        if not found.is_copy and places_in(jobs.bundles, found.span):
-            # If the topic's files have been replaced, the copies are of other messages than these.
+        # All other copies stay. Retention or a compaction that began before a seek may still remove their messages.
+        if found.contradicts_copies:
             queue.apply(MessagesCopied(self._state.number, index, found.span, [], jobs.copied_end))
         if uncommitted or found.is_copy:
             self._isolation.note_uncommitted(index, found.window)

@@ -80,13 +80,16 @@ class Damage:
         index, (start, end) = min(affected)
         more = f" and in {len(affected) - 1} more ranges" if len(affected) > 1 else ""
         place = f"partition {index}"
-        reader = self._queue.context.queue_reader
-        if reader.may_have_copies(index, start):
-            place += f", or its copy in topic {reader.bundles_partition.topic},"
+        remedy = "put the file back and restart the broker, or give the jobs up by deleting those records"
+        context = self._queue.context
+        if context.queue_reader.may_have_copies(index, start):
+            bundles = context.queue_reader.bundles_partition.topic
+            place += f", or its copy in topic {bundles},"
+            if bundles not in context.logs.topics.by_name:  # the deletion of a queue begins with that topic
+                remedy += "; if an attempt to delete the queue or its topic has failed, repeat that deletion"
         self._queue.report_problem(
             "damage",
-            f"jobs cannot run, because {place} is missing or damaged from offset {start} to {end}{more}; put the file"
-            " back and restart the broker, or give the jobs up by deleting those records",
+            f"jobs cannot run, because {place} is missing or damaged from offset {start} to {end}{more}; {remedy}",
         )
 
     def forget_before(self, index: int, offset: int) -> None:

@@ -28,6 +28,7 @@ from logmq.broker.topic_logs import TopicLogs
 from logmq.broker.topics import may_have_had_id
 from logmq.errors import Damaged, OffsetOutOfRange, PartitionUnreadable
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.wire.jobs import records_of
 
 
 class Merged(NamedTuple):
@@ -37,6 +38,8 @@ class Merged(NamedTuple):
     window: Window | None
     """None if the range has no messages. The window may have more messages than `span`, and those do not count."""
     is_copy: bool = False
+    contradicts_copies: bool = False
+    """Whether the log has other messages than a bundle at the same offsets, as after its files were replaced."""
 
 
 class QueueReader:
@@ -243,6 +246,11 @@ class QueueReader:
         sections = (await self._require(index, place)).bundle.sections
         return [offset for section in sections for offset in section.offsets_in(Range(place.start, place.end))]
 
+    async def has_copies_before(self, place: BundlePlace, offset: int) -> bool:
+        """Whether a bundle may have messages before an offset, even outside its place. Raises: Unavailable."""
+        loaded = await self._load(place)
+        return loaded is None or loaded.place.start < offset
+
     async def aborted_copies(self, index: int, offsets: list[int]) -> list[int]:
         """Find the copies of aborted transactions among these ascending offsets. Raises: Unavailable."""
         aborted = set[int]()
@@ -315,7 +323,11 @@ class QueueReader:
         await window.select(copies.section.offsets_in(Range(start, end)), in_log)
         if in_log.missing and in_log.missing[0] == start:
             return Merged(Range(start, start + 1), copies.window, is_copy=True)
-        return Merged(Range(start, min([end, *in_log.missing])), window)
+
+        in_bundle = Selection(NEVER)
+        await copies.window.select(in_log.found, in_bundle)
+        contradicts_copies = _contents_of(in_log) != _contents_of(in_bundle)
+        return Merged(Range(start, min([end, *in_log.missing])), window, contradicts_copies=contradicts_copies)
 
     async def _copies_from(self, topic: TopicMetadata, index: int, span: Range) -> tuple[_Copies | None, int]:
         """The section with the first copies in a range, if the range begins at their place, and how far that holds.
@@ -331,6 +343,11 @@ class QueueReader:
         loaded = await self._require(index, place)
         section = loaded.bundle.sections[loaded.bundle.section_from(span.start)]
         return _Copies(section, loaded.window_on(section, topic)), min(span.end, place.end, section.offsets[-1] + 1)
+
+
+def _contents_of(messages: Selection) -> list[tuple[object, ...]]:
+    """The keys, values and headers of some messages. Times are left out, since a plain topic only estimates them."""
+    return [(one.key, one.value, one.headers) for one in records_of(messages.data())]
 
 
 class _Copies(NamedTuple):

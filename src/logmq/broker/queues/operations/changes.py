@@ -101,7 +101,7 @@ class QueueChanges:
             if end is not None:
                 offsets[index] = end.offset
         if offsets:
-            await self.seek(group, topic.name, offsets, is_kafka=True)
+            await self.seek(group, topic.name, offsets, keeps_copies_in=offsets, is_kafka=True)
 
     async def set_paused(self, group: str, topic: str, is_paused: bool) -> None:
         """Stop handing out a queue's jobs, or start again.
@@ -153,16 +153,33 @@ class QueueChanges:
         for one in self.coordinators.of(group).of_group(group):
             one.queue.advance()  # this adopts changed settings
 
-    async def seek(self, group: str, topic: str, offsets: Mapping[int, int], *, is_kafka: bool = False) -> None:
+    async def seek(
+        self,
+        group: str,
+        topic: str,
+        offsets: Mapping[int, int],
+        *,
+        keeps_copies_in: Collection[int] = (),
+        is_kafka: bool = False,
+    ) -> None:
         """Let a queue continue at these offsets, by partition: earlier messages count as done, later ones as new.
 
+        Clients give the start of a log for `earliest`, and retention may have moved that start since. So in the
+        partitions `keeps_copies_in`, an offset up to the start of the log skips no copied job.
         A missing queue is created. Durability: when it returns.
         Raises: GroupHasMembers (jobs are running or workers waiting), UnknownPartition, OffsetOutOfRange; as `open`.
         """
         await self._preconditions.prepare(group, [topic])
         # An offset that a producer was just given would otherwise seem to be beyond the end.
         await self._logs.sync_acknowledged(TopicPartition(topic, index) for index in offsets)
-        await self._seek(group, topic, dict(offsets), is_kafka)
+
+        targets = dict(offsets)
+        partitions = [TopicPartition(topic, index) for index in keeps_copies_in]
+        await self._logs.refresh_bounds(partitions)
+        for partition in partitions:
+            if offsets[partition.index] <= self._logs.records.bounds(partition).log_start_offset:
+                targets[partition.index] = 0
+        await self._seek(group, topic, targets, is_kafka)
 
     @routed("queues.seek", once=True)
     async def _seek(self, group: str, topic: str, offsets: dict[int, int], is_kafka: bool) -> None:

@@ -5,7 +5,7 @@ of their unfinished jobs.
 """
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -27,7 +27,7 @@ from logmq.protocols.http.access.sessions import access_of, operations_of, sessi
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.queues import delete_idle_queue
 from logmq.protocols.http.problems import InvalidInput, PreviewOutdated
-from logmq.protocols.http.records.offsets import offset_unit, resolve_offset
+from logmq.protocols.http.records.offsets import LATEST, offset_unit, resolve_offset
 from logmq.protocols.http.records.open_transactions import transactions_for
 from logmq.protocols.http.requests.bodies import answer_json, json_of, query_of
 from logmq.protocols.jobs import opening
@@ -219,6 +219,7 @@ async def set_offsets(request: Request) -> Response:
     )
     offsets: dict[TopicPartition, int] = {}
     origins: dict[TopicPartition, int | None] = {}
+    keeps_copies_in = set[TopicPartition]()
     async for index, each in in_turns(enumerate(body.offsets), _TURN_OFFSET_COUNT):
         partition = TopicPartition(each.topic, each.partition)
         if partition in offsets:
@@ -228,12 +229,14 @@ async def set_offsets(request: Request) -> Response:
         context.broker.topics.check_partition(partition)
         offsets[partition] = each.offset
         if each.origin is not msgspec.UNSET:
-            origins[partition] = each.origin
+            origins[partition] = each.origin  # the preview has shown which jobs this skips
+        elif not each.skip_copies:
+            keeps_copies_in.add(partition)
 
     if origins:
         await _check_unmoved(context, name, origins)
     if context.broker.queue_registry.of_group(name):
-        await _seek(request, name, offsets)
+        await _seek(request, name, offsets, keeps_copies_in)
         committed = await _queue_starts(context, name)
     else:
         await context.broker.commit_offsets(name, offsets)
@@ -269,6 +272,8 @@ async def reset_offsets(request: Request) -> Response:
     targets = dict(zip(partitions, found, strict=True))
     is_share = group.overview.type == SHARE
     origins = await _queue_starts(context, name) if is_share else group.offsets
+    if is_share and body.to != LATEST:
+        targets = {each: _with_copies(context, each, target, origins) for each, target in targets.items()}
     moves = [
         Move(each.topic, each.index, origins[each].offset if each in origins else None, target)
         for each, target in targets.items()
@@ -278,7 +283,16 @@ async def reset_offsets(request: Request) -> Response:
     return answer_json(ResetAnswer(moves))
 
 
-async def _seek(request: Request, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+def _with_copies(context: HttpContext, partition: TopicPartition, target: int, starts: Offsets) -> int:
+    """Move a target at the start of a log back to the queue's first job, if only a copy of that job is left."""
+    if partition in starts and target <= context.broker.records.bounds(partition).log_start_offset:
+        return min(target, starts[partition].offset)
+    return target
+
+
+async def _seek(
+    request: Request, name: str, offsets: Mapping[TopicPartition, int], keeps_copies_in: Container[TopicPartition] = ()
+) -> None:
     """Move the queues of a share group, one after the other. Raises: GroupHasMembers, and as `QueueChanges.seek`."""
     context = context_of(request)
     _check_idle((await context.broker.group_admin.report(name)).overview)
@@ -286,8 +300,9 @@ async def _seek(request: Request, name: str, offsets: Mapping[TopicPartition, in
     for partition, offset in offsets.items():
         by_index.setdefault(partition.topic, {})[partition.index] = offset
     for topic, of_topic in by_index.items():
+        indexes = [index for index in of_topic if TopicPartition(topic, index) in keeps_copies_in]
         async with opening(context.broker, context.security, session_of(request), name, topic):
-            await context.broker.queues.seek(name, topic, of_topic)
+            await context.broker.queues.seek(name, topic, of_topic, keeps_copies_in=indexes)
 
 
 async def _queue_starts(context: HttpContext, name: str) -> Offsets:

@@ -136,7 +136,8 @@ async def _alter_topic(group: str, wanted: requests.AlteredShareTopic, context: 
     try:
         if offsets:
             async with opening(context.broker, context.security, context.session, group, wanted.topic_name):
-                await context.broker.queues.seek(group, wanted.topic_name, offsets, is_kafka=True)
+                queues = context.broker.queues
+                await queues.seek(group, wanted.topic_name, offsets, keeps_copies_in=offsets, is_kafka=True)
     except GroupHasMembers:
         raise
     except LogMQError as error:

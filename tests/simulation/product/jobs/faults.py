@@ -11,8 +11,6 @@ from tests.simulation.product.jobs.history import History, Period
 from tests.simulation.product.jobs.program import Step
 from tests.simulation.product.simulation import Simulation
 
-from logmq.limits import QUEUE_RETRY_S
-
 
 class Faults:
     def __init__(self, simulation: Simulation, application: Application, history: History) -> None:
@@ -78,7 +76,6 @@ class Faults:
             disk.capacity = sum(disk.sizes().values())
             await asyncio.sleep(seconds)
             self._choose_host().disk.capacity = None
-            await asyncio.sleep(3 * QUEUE_RETRY_S)  # until then, the uuids of ended jobs may be only in memory
 
     async def _cut_off_broker(self, seconds: float) -> None:
         """Clients and other brokers cannot reach it, while it still reaches etcd and the object store."""

@@ -1111,22 +1111,18 @@ def a_job_is_known_until_its_record_expires(facts: Facts) -> Findings:
         for answer in job.answers:
             is_missing = answer.state in {"finished", "unknown"} and not _may_have_ended_in_search(facts, job, answer)
             lacks_record = answer.state == "unrecorded" and answer.asked_s >= facts.history.idle_s
-            if is_missing and _is_search_on_full_disk(facts, answer):
-                continue
             if (is_missing or lacks_record) and answer.answered_s < known_until_s:
                 yield f"{answer.way} says that {job} is {answer.state}", [job], answer
 
 
-def _is_search_on_full_disk(facts: Facts, answer: Answer) -> bool:
-    """A search shows an ended job only once the end is stored, and goes on without the job if that fails."""
-    periods = [fault for fault in facts.history.faults if fault.kind == "full disk"]
-    return answer.way == "search" and any(one.overlaps(answer.asked_s, answer.answered_s) for one in periods)
-
-
 def _may_have_ended_in_search(facts: Facts, job: Job, answer: Answer) -> bool:
-    """A job that ends during a search can be missed by it. (reference/http.md)"""
+    """A search can miss a job that ends meanwhile, or whose record a full disk has refused. (reference/http.md)"""
     if answer.way != "search" or answer.asked_s >= facts.history.idle_s:
         return False
+    full_disks = [fault for fault in facts.history.faults if fault.kind == "full disk"]
+    if any(one.overlaps(answer.asked_s, answer.answered_s) for one in full_disks):
+        return facts.earliest_own_end_s(job) <= answer.answered_s
+
     ends = (*_FINAL, "failed") if not job.operations else ("done", "duplicate")
     is_own = len(facts.stand_ins(job)) == 1
     had_ended = is_own and any(one.state in ends and one.answered_s < answer.asked_s for one in job.answers)

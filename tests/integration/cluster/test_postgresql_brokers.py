@@ -162,3 +162,27 @@ async def test_a_stored_schema_equals_a_new_one(postgresql_directory, restored):
         await (await connect_kv(url)).close()
         definitions.append(run_sql(postgresql_directory, query, name))
     assert definitions[0] == definitions[1]
+
+
+@pytest.mark.release
+def test_copied_jobs_outlast_the_loss_of_all_brokers_and_can_be_deleted(tmp_path, postgresql_directory):
+    url, flags = new_url(postgresql_directory), ("--cluster-lease-ms=600s", "--retention-check-interval-ms=1s")
+    with start(tmp_path, url, *flags) as first, start(tmp_path, url, *flags) as second:
+        with client_of(first, second) as mq:
+            mq.create_topic("t", partitions=len(PARTITIONS), settings={"retention.ms": "2s"})
+            mq.queue("g", "t").create()
+            for partition in PARTITIONS:
+                mq.topic("t").send(b"old", partition=partition, delay=3600)
+            send_to_all(mq, b"done")
+            jobs = mq.topic("t").jobs("g")
+            for _ in PARTITIONS:
+                next(jobs).done()
+            jobs.close()
+            until(lambda: not values_in(mq), pause_s=0.5)
+        first.kill()
+        with start(tmp_path, url, *flags) as third, client_of(third) as mq:
+            second.kill()
+            trimmed = httpx2.delete(f"http://127.0.0.1:{third.port}/topics/t/records?before=0:2", timeout=60)
+            assert trimmed.is_success, trimmed.text
+            mq.queue("g", "t").retry_all("delayed")
+            assert [job.value for job in mq.worker("g", ["t"]).take(20)] == [b"old"] * (len(PARTITIONS) - 1)

@@ -13,6 +13,7 @@ planted_bugs.py  the bugs that the model has to find, with their scenarios
 """
 
 import asyncio
+import json
 import traceback
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -39,6 +40,8 @@ from tests.simulation.product.log.engines import ClusterBackup, DiskBackup
 from tests.simulation.product.simulation import Simulation, simulate
 
 import logmq
+from logmq.broker.queues.storing.stored_ends import Enqueued
+from logmq.records.records import BatchRecord
 from logmq.storage.local.loss_check import LossCheck
 
 _AIMING_S = 4
@@ -55,7 +58,8 @@ def run_seed(seed: int) -> Outcome:
 def run_program(seed: int, program: Program, limits: TinyLimits | None = None) -> Outcome:
     """Without `limits`, they are drawn from the seed."""
     random, settings = Random(f"run {seed}"), program.settings
-    limits = limits or TinyLimits(random, has_slow_storage=settings.has_slow_storage)
+    has_old_jobs = "old jobs" in program.features
+    limits = limits or TinyLimits(random, has_slow_storage=settings.has_slow_storage, has_old_jobs=has_old_jobs)
     history = TreeHistory(
         settings, lambda: asyncio.get_running_loop().time(), not limits.has_short_read_ahead, limits.prefetched_max
     )
@@ -87,6 +91,21 @@ def _observed(program: Program, history: TreeHistory) -> Iterator[None]:
         stack.enter_context(checking_snapshots(history))
         stack.enter_context(Handouts(history).being_noted())
         stack.enter_context(simulated_threads())
+        stack.enter_context(_noting_uuids(history))
+        yield
+
+
+@contextmanager
+def _noting_uuids(history: TreeHistory) -> Iterator[None]:
+    original = Enqueued.of
+
+    def note(message: BatchRecord | None) -> Enqueued:
+        enqueued = original(message)
+        if enqueued.uuid is not None:
+            history.jobs_by_uuid[enqueued.uuid] = history.jobs[json.loads(message.value)["args"][0]]
+        return enqueued
+
+    with patch.object(Enqueued, "of", note):
         yield
 
 

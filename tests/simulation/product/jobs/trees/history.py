@@ -102,6 +102,8 @@ class TreeHistory(History):
     has_outboxes: bool = False
     trees: list[Tree] = field(default_factory=list)
     restore: Restore | None = None
+    jobs_by_uuid: dict[str, Job] = field(default_factory=dict)
+    """The jobs of which a broker has made a record, even if their producers never learned their uuids."""
     surveys: list[Survey] = field(default_factory=list)
     """One before the operator's last `retry` of each tree, and one after it."""
     own_waits: list[Job] = field(default_factory=list)

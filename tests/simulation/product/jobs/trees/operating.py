@@ -65,17 +65,26 @@ class Operator:
         return sum(one.ready + one.delayed + one.waiting + one.running for one in queues)
 
     async def survey(self) -> None:
-        """Read the topics, and ask about each message by its place, which needs nothing that belongs to trees."""
+        """Ask about each message of the topics by its place, which needs nothing that belongs to trees."""
         history = self._history
         states: dict[Job, list[str]] = {}
         for name in history.settings.queues:
-            for record in [record async for record in self.mq.topic(topic_of(name)).read()]:
-                job = history.jobs[json.loads(record.value)["args"][0]]
-                found = await self._queue(name).job(f"{record.partition}-{record.offset}")
+            partitions = (await self.mq.describe_topic(topic_of(name))).partitions
+            ids = [f"{index}-{offset}" for index, one in enumerate(partitions) for offset in range(one.end_offset)]
+            for id in ids:
+                found = await self._queue(name).job(id)
+                job = self._job_of(found)
                 states.setdefault(job, []).append(found.state)
                 history.note(f"survey: {job} is {found.state}, {found.error or found.wait_reason}"[:200], job)
         statuses = {tree: await self.ask(tree) for tree in self.trees()}
         history.surveys.append(Survey(history.now_s(), states, statuses))
+
+    def _job_of(self, found: logmq.JobInfo) -> Job:
+        """Recognize a job by its message, or else by its record. A job that an outbox has sent twice has one uuid."""
+        if found.message is not None:
+            return self._history.jobs[json.loads(found.message.value)["args"][0]]
+        assert found.ended is not None, f"job {found.id} has neither a message nor a record"
+        return self._history.jobs_by_uuid[found.uuid or found.ended.duplicate_of]
 
     # -- changing ------------------------------------------------------------------------------------------------------
 

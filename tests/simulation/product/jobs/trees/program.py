@@ -33,6 +33,8 @@ _FEATURE_COUNTS = {
 }
 _CLUSTER_EVERY = 5
 _RESTORE_EVERY = 3
+OLD_JOB_SEEDS = TREE_SEEDS[2::7]
+"""Their topics keep messages for a second, so roots and members are copied in bundles of three."""
 
 
 @dataclass(frozen=True)
@@ -144,6 +146,9 @@ def generate(seed: int) -> Program:
         features = ["sync interval", *("kill broker" if feature == "cut power" else feature for feature in features)]
     if random.random() < 0.7:
         features.append("aimed")
+    if seed in OLD_JOB_SEEDS:
+        # Retention deletes the messages of ended jobs, so the survey needs their records.
+        features = ["old jobs", *(feature for feature in features if feature not in {"purge", "short retention"})]
     return _Generator(random, list(dict.fromkeys(features)), broker_count=3 if is_cluster else 1).program()
 
 
@@ -158,6 +163,7 @@ class _Generator:
             partition_count=random.choice([1, 1, 2]),
             lock_s=random.choice([3, 6]),
             key_order="key order" in features,
+            retention_s=1 if "old jobs" in features else DAY_S,
             sync_interval_s=random.choice([0.05, 1]) if "sync interval" in features else 0,
             worker_count=random.choice([1, 2, 2]),
             concurrency=random.choice([1, 2, 4]),

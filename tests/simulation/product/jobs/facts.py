@@ -115,7 +115,9 @@ class Facts:
         if fault.subject in {run.worker, "everyone"}:
             return fault.kind not in {"dropped connections", "slow link"}
         if fault.kind in {"kill", "power cut"} and self.settings.broker_count == 1:
-            return fault.began_s <= self._lock_stored_s(run)
+            # Without syncs, the broker may have lost data, and so refuses the run's next save. (reference/jobs.md)
+            may_refuse_save = bool(self.settings.sync_interval_s) and run.job.call.saves
+            return may_refuse_save or fault.began_s <= self._lock_stored_s(run)
         return fault.kind == "cut off"
 
     def _lock_stored_s(self, run: Run) -> float:

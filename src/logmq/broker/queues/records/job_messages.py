@@ -56,10 +56,7 @@ class JobMessages:
 
         # First use what is in memory, from `keep_copies` and from `expect_report`.
         copies = self._queue.records.copies
-        messages: dict[Place, Enqueued] = {}
-        for id in copies.keys() & ids:
-            if (copy := copies[id]) is not None:
-                messages[id] = copy
+        messages = {id: copy for id in copies.keys() & ids if (copy := copies[id]) is not None}
         if self._unreported:
             for result in results:
                 if (known := self._unreported.get(result.key)) is not None:
@@ -80,21 +77,21 @@ class JobMessages:
             # A worker's report of a run is about exactly one job.
             if end.reported_finish_ms is not None:
                 await self._add_acknowledged(JobId(end.partition, end.offsets[0]), messages)
-        await self._add_originals(results, messages)
+            if end.original is not None and end.original not in messages:
+                messages[end.original] = await self._original_from_record(JobId(*end.original))
         return messages
 
-    async def _add_originals(self, results: Sequence[JobResult], messages: dict[Place, Enqueued]) -> None:
-        """For the originals of duplicates that `messages` lacks, take the uuids from their records.
+    async def _original_from_record(self, id: JobId) -> Enqueued:
+        """Take the uuid of a duplicate's original from that job's record, since its message is gone.
 
         A record that has expired is kept for children, and found again, only by its uuid.
         """
-        originals = {one.end.original for one in results if one.end is not None and one.end.original is not None}
-        for id in sorted(originals.difference(messages)):
-            with suppress(Damaged):  # the duplicate then names its original by the id
-                record = await self._topic.last_record_of(JobId(*id))
-                if record is not None:
-                    messages[id] = Enqueued(record.task, record.uuid, record.enqueued_ms)
-            await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        with suppress(Damaged):
+            record = await self._topic.last_record_of(id)
+            if record is not None:
+                return Enqueued(record.task, record.uuid, record.enqueued_ms)
+        return Enqueued()  # the duplicate then names its original by the id
 
     async def _add_acknowledged(self, id: JobId, messages: dict[Place, Enqueued]) -> None:
         """If `messages` lacks a job, take its task and uuid from the provisional record of its acknowledgement.

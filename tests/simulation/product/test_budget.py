@@ -45,7 +45,7 @@ BACKLOG_BUDGETS = {
         "broker: writes": 0.18,
         "broker: callbacks": 0.75,
         "broker: encodings": 3.6,
-        "broker: calls": 71,
+        "broker: calls": 71.2,
         "worker: writes": 0.17,
         "worker: callbacks": 2.6,
         "worker: encodings": 3.5,

@@ -15,7 +15,7 @@ from logmq.client.address import Address
 from logmq.client.blocking import Client
 from logmq.client.errors import ServerError
 from logmq.client.listings import NoListing, listed_groups, listed_topics
-from logmq.model import INTERNAL_TOPICS, Format
+from logmq.model import Format, is_internal
 from logmq.remote.calls import TextClient, call, over_http
 from logmq.remote.retries import report
 from logmq.wire.http.call import HttpRequest
@@ -61,7 +61,7 @@ def list_topics(server: Address, *, internal: bool) -> list[dict[str, Any]]:
         ]
     except NoListing:
         with TextClient(server) as client:
-            found = [one for one in client.topics() if internal or one.name not in INTERNAL_TOPICS]
+            found = [one for one in client.topics() if internal or not is_internal(one.name)]
         return [{"name": one.name, "partitions": one.partition_count, "format": one.format} for one in found]
 
 
@@ -197,9 +197,12 @@ def delete_group(server: Address, name: str) -> None:
     _change(server, lambda client: client.forget(name), lambda: DELETE_GROUP(group=name))
 
 
-def set_offsets(server: Address, name: str, topic: str, offsets: Mapping[int, int]) -> None:
-    """Commit the offsets of several partitions: all or none, unless the port has no HTTP."""
-    body = NewOffsets([OffsetChange(topic, index, offset) for index, offset in offsets.items()])
+def set_offsets(server: Address, name: str, topic: str, offsets: Mapping[int, int], *, skip_copies: bool) -> None:
+    """Commit the offsets of several partitions: all or none, unless the port has no HTTP.
+
+    With `skip_copies`, a queue also skips its copied jobs if an offset is the start of its log.
+    """
+    body = NewOffsets([OffsetChange(topic, index, at, skip_copies=skip_copies) for index, at in offsets.items()])
     try:
         call(server, SET_OFFSETS(body, group=name))
     except NoListing as no_http:

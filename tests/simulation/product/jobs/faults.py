@@ -69,6 +69,14 @@ class Faults:
         with self.during("stalled storage", "brokers"):
             await self._simulation.stall_storage(seconds)
 
+    async def _full_disk(self, seconds: float) -> None:
+        """Only for a single broker. Files cannot grow, except into the space that the broker frees."""
+        disk = self._choose_host().disk
+        with self.during("full disk", "brokers"):
+            disk.capacity = sum(disk.sizes().values())
+            await asyncio.sleep(seconds)
+            self._choose_host().disk.capacity = None
+
     async def _cut_off_broker(self, seconds: float) -> None:
         """Clients and other brokers cannot reach it, while it still reaches etcd and the object store."""
         with self.during("cut off", (host := self._choose_host()).name):

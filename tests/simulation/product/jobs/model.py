@@ -1116,9 +1116,13 @@ def a_job_is_known_until_its_record_expires(facts: Facts) -> Findings:
 
 
 def _may_have_ended_in_search(facts: Facts, job: Job, answer: Answer) -> bool:
-    """A job that ends during a search can be missed by it. (reference/http.md)"""
+    """A search can miss a job that ends meanwhile, or whose record a full disk has refused. (reference/http.md)"""
     if answer.way != "search" or answer.asked_s >= facts.history.idle_s:
         return False
+    full_disks = [fault for fault in facts.history.faults if fault.kind == "full disk"]
+    if any(one.overlaps(answer.asked_s, answer.answered_s) for one in full_disks):
+        return facts.earliest_own_end_s(job) <= answer.answered_s
+
     ends = (*_FINAL, "failed") if not job.operations else ("done", "duplicate")
     is_own = len(facts.stand_ins(job)) == 1
     had_ended = is_own and any(one.state in ends and one.answered_s < answer.asked_s for one in job.answers)

@@ -22,6 +22,11 @@ READ_AHEAD = {
 }
 """These have an effect only together."""
 
+BUNDLES_OF_THREE = {
+    ("broker.queues.bundles.copier", "BUNDLE_COUNT_MAX"): 3,
+    ("broker.queues.bundles.topic", "BUNDLE_RETENTION_MIN_MS"): 1000,
+}
+
 _CHOSEN = {
     "api.jobs.progress.ACKS_MAX": [1],
     "api.jobs.worker_state.ACKS_MAX": [1, 2],
@@ -31,6 +36,9 @@ _CHOSEN = {
     "api.worker.pace.QUICK_KINDS_MAX": [2],
     "api.worker.prefetch.JOBS_PREFETCHED_SIZE": [300],
     "api.worker.line.JOB_RESULTS_UNCONFIRMED_SIZE": [100],
+    "broker.queues.bundles.copier.BUNDLE_COUNT_MAX": [1, 3, 3],
+    "broker.queues.bundles.copier.BUNDLE_SIZE_MAX": [1, 500],
+    "broker.queues.bundles.topic.BUNDLE_RETENTION_MIN_MS": [1000],
     "broker.queues.coordination.duplicate_keeper._INTERVAL_MIN_MS": [1000],
     "broker.queues.coordination.parent_keeper._GATHERED_COUNT": [2],
     "broker.queues.coordination.parent_keeper._INTERVAL_MAX_MS": [5000],
@@ -44,6 +52,8 @@ _CHOSEN = {
     "broker.queues.intake.lookahead._GAPS_MAX": [2],
     "broker.queues.lookup.parents.JOBS_LISTED_SIZE_MAX": [1],
     "broker.queues.messages.arrivals.RECENT_COMMIT_SIZE_MAX": [0],
+    "broker.queues.messages.bundle._SECTION_SIZE": [1],
+    "broker.queues.messages.bundle_cache.BUNDLE_CACHE_SIZE": [0],
     "broker.queues.messages.reading.QUEUE_CACHE_SIZE": [0],
     "broker.queues.messages.window.QUEUE_POSITIONS_COUNT": [2],
     "broker.queues.messages.reading._COUNTED_SIZE_MIN": [1],
@@ -116,11 +126,13 @@ _ON_SLOW_STORAGE = {"broker.queues.storing.state_log._APPEND_SIZE": [2000]}
 class TinyLimits:
     """A random subset of the tiny values, by the name of the constant that each replaces."""
 
-    def __init__(self, random: Random, *, has_slow_storage: bool = False) -> None:
+    def __init__(self, random: Random, *, has_slow_storage: bool = False, has_old_jobs: bool = False) -> None:
         self.has_short_read_ahead = random.random() < 0.3
         limits = LIMITS | _ON_SLOW_STORAGE if has_slow_storage else LIMITS
         self.values = _drawn(limits, random, share=random.choice([0, 0.3, 0.7, 1]))
         self.values |= _drawn(READ_AHEAD, random, share=self.has_short_read_ahead)
+        if has_old_jobs:
+            self.values |= BUNDLES_OF_THREE
         self.prefetched_max = self.values.get(("api.worker.pace", "JOBS_PREFETCHED_MAX"), 1000)
 
     @contextmanager

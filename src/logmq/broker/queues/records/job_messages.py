@@ -9,6 +9,7 @@ An `Enqueued` is what a record takes from one message. A `Place` is a partition 
 import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
 
@@ -22,6 +23,7 @@ from logmq.broker.queues.storing.stored_ends import (
     StoredEnd,
     jobs_of,
 )
+from logmq.errors import Damaged
 from logmq.runtime.turns import in_turns
 from logmq.wire.jobs import JobId
 
@@ -54,10 +56,7 @@ class JobMessages:
 
         # First use what is in memory, from `keep_copies` and from `expect_report`.
         copies = self._queue.records.copies
-        messages: dict[Place, Enqueued] = {}
-        for id in copies.keys() & ids:
-            if (copy := copies[id]) is not None:
-                messages[id] = copy
+        messages = {id: copy for id in copies.keys() & ids if (copy := copies[id]) is not None}
         if self._unreported:
             for result in results:
                 if (known := self._unreported.get(result.key)) is not None:
@@ -78,7 +77,21 @@ class JobMessages:
             # A worker's report of a run is about exactly one job.
             if end.reported_finish_ms is not None:
                 await self._add_acknowledged(JobId(end.partition, end.offsets[0]), messages)
+            if end.original is not None and end.original not in messages:
+                messages[end.original] = await self._original_from_record(JobId(*end.original))
         return messages
+
+    async def _original_from_record(self, id: JobId) -> Enqueued:
+        """Take the uuid of a duplicate's original from that job's record, since its message is gone.
+
+        A record that has expired is kept for children, and found again, only by its uuid.
+        """
+        await asyncio.sleep(0)
+        with suppress(Damaged):
+            record = await self._topic.last_record_of(id)
+            if record is not None:
+                return Enqueued(record.task, record.uuid, record.enqueued_ms)
+        return Enqueued()  # the duplicate then names its original by the id
 
     async def _add_acknowledged(self, id: JobId, messages: dict[Place, Enqueued]) -> None:
         """If `messages` lacks a job, take its task and uuid from the provisional record of its acknowledgement.

@@ -75,8 +75,8 @@ def restore(
     elif expired := outcome.expired_topics(SYSTEM_CLOCK.now_ms()):
         click.echo(
             f"warning: a broker will delete messages of {', '.join(expired)} when it starts, because they are older"
-            f" than retention.ms; to keep them, create the file {data_dir / UNCONFIRMED}, start the broker, raise"
-            " retention.ms, and delete the file",
+            " than retention.ms; only those of unfinished jobs stay. To keep all, create the file"
+            f" {data_dir / UNCONFIRMED}, start the broker, raise retention.ms, and delete the file",
             err=True,
         )
     if until_ms is None and not topics:

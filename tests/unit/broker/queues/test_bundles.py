@@ -693,3 +693,17 @@ def test_replacing_places_changes_exactly_the_range() -> None:
         expected[start:stop] = [number if new else None] * (stop - start)
         found = [place_from(places, offset) for offset in range(30)]
         assert [one.offset if one and one.start <= at else None for at, one in enumerate(found)] == expected
+
+
+@on_one_broker
+async def test_ready_jobs_are_reported_as_holding_retention_only_while_they_are_not_copied(rig: Rig) -> None:
+    await create(rig)
+    await leave(rig, b"a", b"done")
+    await age(rig)
+    await hurry(rig)
+    await asyncio.sleep(RETENTION_S + 1)
+    assert await problems(rig) == ""
+
+    await rig.send(b"b")
+    await asyncio.sleep(RETENTION_S + 1)
+    assert "the topic grows" in await problems(rig)

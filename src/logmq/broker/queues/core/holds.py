@@ -65,7 +65,7 @@ def problems_of(queue: Queue, topic: TopicMetadata, oldest_ms: int) -> list[str]
 
     backlog_problem = _backlog_problem(topic, ready_for_ms=now_ms - oldest_ms)
     if backlog_problem is not None:
-        problems.append(f"{backlog_problem}; start workers or delete the group")
+        problems.append(f"{backlog_problem}; start workers, or delete the group if nobody needs its jobs")
 
     age_ms = age_max_ms(queue.context, queue.state.group, topic)
     if age_ms is not None and _has_jobs_due_after(queue, now_ms + age_ms):

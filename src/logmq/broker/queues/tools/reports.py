@@ -9,7 +9,7 @@ from logmq.broker.queues.core.holds import problems_of
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.intake.unstable import UnstableJobs
 from logmq.broker.queues.serving.served import ServedQueue
-from logmq.broker.queues.state.job_list import NEVER
+from logmq.broker.queues.state.job_list import NEVER, JobList
 from logmq.broker.queues.state.partition_state import PartitionState
 from logmq.broker.queues.state.ranked_list import RankedList
 from logmq.broker.queues.tools.admin import lists_of, unstable_jobs
@@ -36,7 +36,8 @@ def queue_report(served: ServedQueue, *, lists_tasks: bool = False) -> QueueRepo
 
     oldest_ms = _oldest_ready_ms(partitions, unstable)
     due_ms = _next_due_ms(queue, partitions, unstable)
-    hold_problems = [] if topic is None else problems_of(queue, topic, oldest_ms)
+    holding = list(filter(_has_uncopied_ready_job, partitions))
+    hold_problems = [] if topic is None else problems_of(queue, topic, _oldest_ready_ms(holding, unstable))
     workers = _workers(queue, lists_tasks)
     activity = served.results.summaries.activity
     failing_tasks = activity.failing_tasks()
@@ -85,9 +86,18 @@ def _count(served: ServedQueue, indexes: range, state: JobState) -> int:
 
 def _oldest_ready_ms(partitions: list[PartitionState], unstable: list[UnstableJobs]) -> int:
     """Since when the oldest ready job has been ready; NEVER if there is none."""
-    lists = [one for jobs in partitions for one in (jobs.ready, jobs.blocked, *jobs.parked.values())]
+    lists = [one for jobs in partitions for one in _ready_lists(jobs)]
     lists += [jobs.ready for jobs in unstable]
     return min([one.lowest_value() for one in lists if one.count], default=NEVER)
+
+
+def _ready_lists(jobs: PartitionState) -> list[JobList | RankedList]:
+    return [jobs.ready, jobs.blocked, *jobs.parked.values()]
+
+
+def _has_uncopied_ready_job(jobs: PartitionState) -> bool:
+    """Whether a ready job keeps its message in the topic. A job that is in a bundle does not."""
+    return any(one.first_offset(jobs.copied_end) != NEVER for one in _ready_lists(jobs))
 
 
 def _next_due_ms(queue: Queue, partitions: list[PartitionState], unstable: list[UnstableJobs]) -> int:

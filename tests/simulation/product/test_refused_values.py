@@ -17,6 +17,19 @@ def lost_rows():
     raise ConnectionError
 
 
+def lost_model():
+    pydantic = pytest.importorskip("pydantic")
+
+    class Customer(pydantic.BaseModel):
+        name: str
+
+        @pydantic.field_serializer("name")
+        def look_up(self, _: str) -> str:
+            raise ConnectionError
+
+    return Customer(name="ada")
+
+
 async def fail_on_its_own(_):
     raise TypeError("cannot store the argument")
 
@@ -54,12 +67,15 @@ CURABLE = {
     "own error": fail_on_its_own,
     "caught refusal": catch_a_refusal,
     "failing generator": lambda child: child.enqueue(rows=lost_rows()),
+    "failing serializer": lambda child: child.enqueue(lost_model()),
 }
 
 
 @pytest.mark.parametrize("case", [*REFUSED, *CURABLE])
 @on_one_broker
 async def test_only_a_refusal_that_is_not_caught_ends_the_attempts(simulation: Simulation, case) -> None:
+    if case == "failing serializer":
+        pytest.importorskip("pydantic")
     mq = simulation.client()
 
     @mq.task(name="child")

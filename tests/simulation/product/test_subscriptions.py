@@ -187,7 +187,7 @@ async def test_a_transaction_outside_any_loop_repeats_nothing(simulation: Simula
 
 
 @on_one_broker
-async def test_a_failed_transaction_concerns_the_innermost_running_loop(simulation: Simulation) -> None:
+async def test_a_failed_transaction_concerns_the_loops_around_it(simulation: Simulation) -> None:
     mq = simulation.client()
     topic = mq.topic("t", int)
     await topic.send_many(range(2))
@@ -201,10 +201,23 @@ async def test_a_failed_transaction_concerns_the_innermost_running_loop(simulati
                 inner.append(other.value)
                 if inner == [0]:
                     await fail_a_transaction(mq)
-        elif outer == [0, 1]:
+        elif outer == [0, 0, 1]:
             await fail_a_transaction(mq)
     await subscription.close()
-    assert (outer, inner) == ([0, 1, 1], [0, 0, 1])
+    assert (outer, inner) == ([0, 0, 1, 1], [0, 0, 1])
+
+
+@on_one_broker
+async def test_a_loop_over_two_subscriptions_loses_no_message_to_a_failed_transaction(simulation: Simulation) -> None:
+    """As with `zip` or `heapq.merge`, the transaction may have been for the message of either subscription."""
+    mq = simulation.client()
+    topic = mq.topic("t", int)
+    await topic.send_many(range(2))
+    async with topic.subscribe("a") as first, topic.subscribe("b") as second:
+        iterators = [aiter(first), aiter(second)]
+        assert [(await anext(one)).value for one in iterators] == [0, 0]
+        await fail_a_transaction(mq)
+        assert [(await anext(one)).value for one in iterators] == [0, 0]
 
 
 @pytest.mark.parametrize("has_loop", [False, True])

@@ -62,6 +62,6 @@ def test_text_is_refused_if_it_would_become_a_decimal_with_other_digits(carry):
     assert carry(Article, Article("A7")) == Article("A7")
 
 
-@pytest.mark.parametrize("text", ["19.90", "0.00000001", "1E-8"])
+@pytest.mark.parametrize("text", ["19.90", "0.00000001", "1E-8", ".5", "+1", "0019.90"])
 def test_an_event_may_give_a_decimal_as_its_text(text):
     assert as_event(dict[str, Decimal], {"price": text}) == {"price": Decimal(text)}

@@ -5,9 +5,11 @@ which a task uses pydantic too. Unlike the JSON of a task, that of an event has 
 """
 
 from contextlib import suppress
+from decimal import Decimal
 from typing import Any
 
 from logmq.api.codec.annotated.annotations import (
+    annotations_in,
     is_unresolved,
     members_in,
     with_enum_choices,
@@ -38,7 +40,9 @@ def event_conversions(kind: Any, name: str, *, allows_text: bool = False) -> Con
     if kind is object:
         kind = Any
     plain_kind = with_lists(without_aliases(kind))
-    checks = ValueChecks(kind, name, members=members_in(kind), is_event=not allows_text)
+    is_event = not allows_text
+    mixes_decimals = is_event and any(map(_is_decimal_or_text, annotations_in(kind)))
+    checks = ValueChecks(kind, name, members=members_in(kind), is_event=is_event, mixes_decimals=mixes_decimals)
     try:
         decode = json_decoder(with_enum_choices(plain_kind), name)
     except TypeError:
@@ -54,6 +58,11 @@ def event_conversions(kind: Any, name: str, *, allows_text: bool = False) -> Con
     if (pydantic := pydantic_for(plain_kind, has_msgspec=True)) is not None:
         return _WithPydantic(checks, decode, pydantic).conversions()
     return Conversions(checks.exact_type, checks.accepted, encode_json, decode, checks.refuse_loss)
+
+
+def _is_decimal_or_text(kind: Any) -> bool:
+    members = members_in(kind)
+    return Decimal in members and str in members
 
 
 def _complete_adapter(kind: Any) -> Any:

@@ -49,15 +49,17 @@ class Loss(NamedTuple):
         return f"value{self.path} is {_short.repr(self.sent)}, but would {fate}"
 
 
-def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_event: bool = False) -> Loss | None:
+def find_loss(
+    sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_event: bool = False, mixes_decimals: bool = False
+) -> Loss | None:
     """The first part of `sent` that `decoded` lacks. `as_json` turns an object into the dicts and lists of its JSON.
 
-    If the value `is_event`, a decimal or bytes that have become text are lost too, and so is text that has become a
-    decimal with other digits.
+    If the value `is_event`, a decimal or bytes that have become text are lost too. If its type `mixes_decimals` with
+    text in a union, so is text that has become a decimal with other digits.
     """
     if is_event and type(decoded) is str and isinstance(sent, _MISLEADING_AS_TEXT) and not isinstance(sent, Enum):
         return Loss("", sent, decoded)
-    if is_event and type(decoded) is Decimal and type(sent) is str and sent not in (str(decoded), f"{decoded:f}"):
+    if mixes_decimals and type(decoded) is Decimal and type(sent) is str and sent not in (str(decoded), f"{decoded:f}"):
         return Loss("", sent, decoded)  # as "007" for `Decimal | str`
     if (type(sent) in _WHOLE_AS_TEXT and type(decoded) is str) or is_equal(sent, decoded):
         return None
@@ -81,7 +83,8 @@ def find_loss(sent: Any, decoded: Any, as_json: Callable[[object], Any], *, is_e
     for key, before, after in pairs:
         if type(before) is type(after) and type(before) in SCALARS and before == after:  # saves most parts two calls
             continue
-        if (loss := find_loss(before, after, as_json, is_event=is_event)) is not None:
+        loss = find_loss(before, after, as_json, is_event=is_event, mixes_decimals=mixes_decimals)
+        if loss is not None:
             return loss._replace(path=step.format(native(key)) + loss.path)
     return None
 

@@ -49,11 +49,14 @@ class UnencodableError(TypeError):
 class ValueChecks:
     """The checks before and after a value of one type is encoded."""
 
-    def __init__(self, kind: Any, name: str, *, members: Sequence[Any], is_event: bool = False) -> None:
-        """`members` are the alternatives of the type, as from `members_in`. `is_event` is passed to `find_loss`."""
+    def __init__(
+        self, kind: Any, name: str, *, members: Sequence[Any], is_event: bool = False, mixes_decimals: bool = False
+    ) -> None:
+        """`members` are the alternatives of the type, as from `members_in`. The flags are passed to `find_loss`."""
         is_class = isinstance(kind, type) and get_origin(kind) is None and not is_typed_dict(kind)
         self.name = name
         self._is_event = is_event
+        self._mixes_decimals = mixes_decimals
         self._takes_any_dict = kind in _TYPES_OF_ANY_DICT
         self.required = generic_origin(kind) if is_class and kind not in (Any, float) else object
         self.exact_type = dict if self.required is object else self.required
@@ -87,7 +90,7 @@ class ValueChecks:
 
         if self._takes_any_dict and type(value) is dict and is_plain(value):  # such as one with times or UUIDs
             return
-        loss = find_loss(value, decoded, as_json, is_event=self._is_event)
+        loss = find_loss(value, decoded, as_json, is_event=self._is_event, mixes_decimals=self._mixes_decimals)
         if type(value) in self.members and type(value) is not type(decoded) and fields_of(value) is not None:
             loss = Loss("", value, decoded)  # in a union, the class is information too
         if loss is not None:

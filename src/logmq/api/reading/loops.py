@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Collection
 from contextvars import ContextVar
 from dataclasses import dataclass
+from threading import get_ident
 from traceback import walk_stack
 from typing import Any
 from weakref import ref
@@ -26,15 +27,15 @@ class Loop:
     feed: GroupFeed
     iterators: Collection[object]
     """Empty after a `for` loop has ended, and if the program calls `next` itself."""
-    task: ref[asyncio.Task[Any]] | None
-    """None if a thread without an event loop reads."""
+    reader: ref[asyncio.Task[Any]] | int
+    """The asyncio task that reads, or else the id of the thread."""
     is_on_helper_thread: bool
 
     def has_passed_message_on(self) -> bool:
         """Whether this context has only fetched the current message, for another context to handle."""
-        if self.task is None:
+        if isinstance(self.reader, int):
             return self.is_on_helper_thread and not self.iterators
-        task = self.task()
+        task = self.reader()
         return task is None or task.done()
 
 
@@ -54,7 +55,8 @@ class SubscriptionLoops:
         """Let the failed transactions of the caller's context repeat the current message, and those of no other."""
         task = None if running_loop() is None else asyncio.current_task()
         is_on_helper_thread = task is None and (self in _entries() or _is_in_executor())
-        self.last = Loop(self._feed, self._iterators, None if task is None else ref(task), is_on_helper_thread)
+        reader = get_ident() if task is None else ref(task)
+        self.last = Loop(self._feed, self._iterators, reader, is_on_helper_thread)
         _push(self.last)
 
     def note_reader(self) -> None:

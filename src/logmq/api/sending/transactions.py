@@ -103,14 +103,16 @@ class Draft:
         if self.consumed:
             return
 
-        # The block may have been about to call `consumed`, with the message of the innermost running loop, or with a
-        # message that the body of that loop has taken from another subscription.
+        # The block may have been about to call `consumed`, with any message that the reader of the innermost running
+        # loop has. That reader may have several, as with `zip`.
         busy_feeds = self._busy_feeds()
-        for loop in reversed(loops):
-            if loop.feed in busy_feeds:
-                loop.feed.repeat_current()
-                if loop.iterators:
-                    return
+        reader = None
+        for loop in reversed([one for one in loops if one.feed in busy_feeds]):
+            if reader not in (None, loop.reader):
+                return
+            loop.feed.repeat_current()
+            if loop.iterators:
+                reader = loop.reader
 
     def committed(self) -> None:
         """Tell the subscriptions that the transaction was committed, on the event loop."""

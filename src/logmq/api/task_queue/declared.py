@@ -315,8 +315,13 @@ def delete_other_schedules(topic: Topic[Any], prefix: str, wanted: Collection[st
     others = {one.name for one in topic.schedules() if one.name.startswith(prefix) and one.name not in wanted}
     kept = declared_by_workers(topic, others)
     for name in sorted(others - kept):
-        with suppress(UnknownSchedule, ScheduleDeclared):  # another worker was faster, or has just connected
+        try:
             topic.delete_schedule(name)
+        except UnknownSchedule:  # another worker was faster
+            continue
+        except ScheduleDeclared:  # a worker that declares it has just connected
+            kept.add(name)
+        else:
             log.warning("deleted the schedule %s, which is not in this worker's settings", name)
     return kept
 

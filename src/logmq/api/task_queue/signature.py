@@ -16,7 +16,7 @@ from logmq.api.codec.annotated.refusals import (
     reason,
     reason_without_secrets,
 )
-from logmq.api.codec.annotated.schemas import validation_error_in
+from logmq.api.codec.annotated.schemas import is_from_pydantic, validation_error_in
 from logmq.api.codec.annotated.secrets import has_secrets
 from logmq.api.codec.annotated.values import ValueType
 from logmq.api.codec.json_values import UNRESOLVED
@@ -303,7 +303,9 @@ class TaskSignature:
         try:
             stored, change = kind.encode(value)
         except Exception as error:  # the user's serializers and validators may raise anything
-            is_incurable = isinstance(error, _FAULTS_OF_VALUES)
+            # pydantic replaces any error of a serializer by a `ValueError` of its own.
+            is_from_serializer = is_from_pydantic(error) and validation_error_in(error) is None
+            is_incurable = isinstance(error, _FAULTS_OF_VALUES) and not is_from_serializer
             self._refuse(parameter, value, error, RefusedTypeError if is_incurable else TypeError)
         if change is not None and self._refuses_changes:
             raise RefusedTypeError(self._problem_of(parameter, change))

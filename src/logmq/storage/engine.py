@@ -31,6 +31,7 @@ from logmq.model import Bounds, Format, KeyLayout, Octets, SettingValue, TopicMe
 from logmq.records.batches import CONTROL, TRANSACTIONAL, BatchHeader
 from logmq.records.markers import is_commit
 from logmq.storage.epochs import Epochs
+from logmq.storage.expiry import ClockJumps
 from logmq.storage.key_storage import KeyStorage
 from logmq.storage.moved_keys import FindMovedKeys
 from logmq.storage.statistics import LogStatistics, RecoveryStatistics, StoreStatistics
@@ -152,6 +153,9 @@ class Appended(NamedTuple):
     next_offset: int
     timestamp_ms: int
 
+
+type AdjustDates = Callable[[Sequence[Append]], ClockJumps | None]
+"""It may move the `timestamp_ms` of appends forward, and then says by how much their records look too old."""
 
 type AppendResult = Appended | LogMQError
 """The outcome of one append. The errors are DiskFull, NotLeader and Throttled (nothing was stored), UnknownPartition
@@ -560,7 +564,7 @@ class LogStore(LedRecords, Inspectable, Protocol):
         """
         ...
 
-    def date_appends_with(self, adjust: Callable[[Sequence[Append]], None]) -> None:
+    def date_appends_with(self, adjust: AdjustDates) -> None:
         """Pass all appends to `adjust` once before they are stored, which may change their `timestamp_ms`."""
         ...
 

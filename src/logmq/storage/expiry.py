@@ -32,6 +32,10 @@ class ClockJumps(Struct, frozen=True, array_like=True):
             return ClockJumps(now_ms, self.total_ms + change_ms)
         return ClockJumps(moved_date(self.last_ms, change_ms, now_ms), self.total_ms)
 
+    def covering(self, other: ClockJumps) -> ClockJumps:
+        """Jumps that make no record look older than either of these does."""
+        return ClockJumps(max(self.last_ms, other.last_ms), max(self.total_ms, other.total_ms))
+
     def as_dated(self, time_ms: int) -> int:
         """The earliest date that a record can have which was written at this time of today's clock."""
         return time_ms if time_ms > self.last_ms else time_ms - self.total_ms

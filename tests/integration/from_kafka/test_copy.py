@@ -506,17 +506,19 @@ def test_killed_runs_end_in_a_whole_copy(source: Cluster, move: Move, name: str)
     source.send(name, [{"value": rng.randbytes(1000), "partition": number % 4} for number in range(60_000)])
     source.commit(name, name, {0: 7, 3: 9})
 
+    flags = ["--finish", f"--group={name}"]  # the share group of another test would count as running
+
     def size() -> int:
         return sum(path.stat().st_size for path in move.data_dir.glob(f"{name}*.log"))
 
     for _ in range(3):
         before = size()
-        command = [sys.executable, "-m", "logmq", *move.arguments("--finish")]
+        command = [sys.executable, "-m", "logmq", *move.arguments(*flags)]
         with subprocess.Popen(command, env=environment(None), stdout=subprocess.DEVNULL) as process:
             until(lambda before=before: size() > before or before > 60_000_000, pause_s=0.002)
             process.kill()
 
-    code, output = move.command("--finish")
+    code, output = move.command(*flags)
     assert code == 0, output
     assert "logmq schema import" in output
     move.check_copy()

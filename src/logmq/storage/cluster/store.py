@@ -47,6 +47,7 @@ from logmq.storage.conversion import Gate
 from logmq.storage.engine import (
     Aborted,
     ActiveProducer,
+    AdjustDates,
     Append,
     Appended,
     Chunk,
@@ -120,7 +121,7 @@ class ClusterStore:
         self._waiters = Waiters()
         self.watch = self._waiters.watch
         self.unwatch = self._waiters.unwatch
-        self._adjust_dates: Callable[[Sequence[Append]], None] | None = None
+        self._adjust_dates: AdjustDates | None = None
         self._gate = Gate(self.append, config.append_refusal_size // 2)
         self._on_led: list[Led] = []
 
@@ -263,8 +264,8 @@ class ClusterStore:
         """
         if self._gate.topic is not None and (held := self._gate.hold(appends, atomic=atomic)) is not None:
             return held
-        if self._adjust_dates is not None:
-            self._adjust_dates(appends)
+        if self._adjust_dates is not None and (jumps := self._adjust_dates(appends)) is not None:
+            self.maintenance.overdue.allow_for(jumps)
         return self.pipeline.append(appends, atomic=atomic)
 
     def backpressure(self) -> asyncio.Future[None] | None:
@@ -424,7 +425,7 @@ class ClusterStore:
         """For how long an append that is made now would wait for others, before its commit begins."""
         return self.pipeline.linger_left_s()
 
-    def date_appends_with(self, adjust: Callable[[Sequence[Append]], None]) -> None:
+    def date_appends_with(self, adjust: AdjustDates) -> None:
         """Pass all appends to `adjust` before they are stored, which may change their `timestamp_ms`."""
         self._adjust_dates = adjust
 

@@ -25,7 +25,7 @@ from logmq.limits import RETAINED_SEGMENT_SIZE_MIN, RETAINED_SEGMENTS
 from logmq.model import Format, TopicPartition
 from logmq.runtime.clock import DATE_CHANGE_MIN_MS, Clock, moved_date
 from logmq.storage.engine import unheld_end
-from logmq.storage.expiry import Cutoffs, DatedOffset
+from logmq.storage.expiry import ClockJumps, Cutoffs, DatedOffset
 from logmq.storage.local import jump_note, overdue
 from logmq.storage.local.commit import Commits
 from logmq.storage.local.files import Files
@@ -111,6 +111,10 @@ class Retention:
         """Apply the settings of these logs, which are new or have changed."""
         for log in logs:
             self._schedule(log, self._clock.monotonic())
+
+    def allow_for(self, jumps: ClockJumps) -> None:
+        """Keep the records that only look expired, because their producers' dates were behind."""
+        self.jumps = self.jumps.covering(jumps)
 
     async def check_all(self) -> None:
         """Delete what has expired in any log."""

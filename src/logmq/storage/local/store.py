@@ -31,6 +31,7 @@ from logmq.storage.conversion import Gate
 from logmq.storage.engine import (
     Aborted,
     ActiveProducer,
+    AdjustDates,
     Append,
     Appended,
     Chunk,
@@ -115,7 +116,7 @@ class LocalStore:
         self.unwatch = self._waiters.unwatch
         self._recent = RecentCommits()
         self._unsynced_keys: dict[PartitionLog, UnsyncedKeys] = {}
-        self._adjust_dates: Callable[[Sequence[Append]], None] | None = None
+        self._adjust_dates: AdjustDates | None = None
         self._refusal_size = config.append_refusal_size
         self._gate = Gate(self.append, self._refusal_size // 2)
         self._recovered = recovered
@@ -182,8 +183,8 @@ class LocalStore:
         """
         if self._gate.topic is not None and (held := self._gate.hold(appends, atomic=atomic)) is not None:
             return held
-        if self._adjust_dates is not None:
-            self._adjust_dates(appends)
+        if self._adjust_dates is not None and (jumps := self._adjust_dates(appends)) is not None:
+            self._maintenance.retention.allow_for(jumps)
         size = sum([len(append.data) for append in appends]) if len(appends) > 1 else len(appends[0].data)
         call = PendingCall(appends, size, atomic=atomic)
         if self._failure is not None or self._closed:
@@ -496,7 +497,7 @@ class LocalStore:
     async def overview(self) -> None:
         """None: a single broker has no cluster to describe."""
 
-    def date_appends_with(self, adjust: Callable[[Sequence[Append]], None]) -> None:
+    def date_appends_with(self, adjust: AdjustDates) -> None:
         """Pass all appends to `adjust` before they are stored, which may change their `timestamp_ms`."""
         self._adjust_dates = adjust
 

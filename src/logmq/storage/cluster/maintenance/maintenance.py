@@ -83,7 +83,7 @@ class ClusterMaintenance:
         self.paging = Paging(pages, self.writer)
         self.collector = Collector(leadership.kv, objects, pages, clock)
         self._confirmation = Confirmation(leadership.kv, metrics.problems, clock, config.cluster_resume_retention_ms)
-        self._overdue = OverdueRecords(objects, partitions.cache)
+        self.overdue = OverdueRecords(objects, partitions.cache)
         self._partitions = partitions
         self._leadership = leadership
         self._pipeline = pipeline
@@ -195,7 +195,7 @@ class ClusterMaintenance:
                     expired.append((spec, start))
                 elif unheld_end(self.held_from, spec.partition, log.stable_end) > start:
                     others.append((spec, log))
-        expired += await self._overdue.new_starts(others, self._clock.now_ms())
+        expired += await self.overdue.new_starts(others, self._clock.now_ms())
 
         trims: dict[int, int] = {}
         for spec, start in expired:

@@ -15,7 +15,7 @@ from logmq.storage.cluster.log.lane import LaneLog
 from logmq.storage.cluster.maintenance import compaction
 from logmq.storage.cluster.services.services import ObjectMissing, Objects, ServiceTimeout
 from logmq.storage.engine import LogSpec
-from logmq.storage.expiry import NO_JUMPS, UNKNOWN_MS, Cutoffs, DatedOffset, first_record
+from logmq.storage.expiry import NO_JUMPS, UNKNOWN_MS, ClockJumps, Cutoffs, DatedOffset, first_record
 
 _DOWNLOADS_PER_ROUND = 16
 """After a takeover, the first record of every log is unknown. Checkpoints must not wait until all have been read."""
@@ -30,6 +30,12 @@ class OverdueRecords:
         self._oldest: dict[int, DatedOffset] = {}
         """By log id, the start at which the log was last read."""
         self._download_count = 0
+        self._jumps = NO_JUMPS
+        """For all logs, besides their own."""
+
+    def allow_for(self, jumps: ClockJumps) -> None:
+        """Keep the records that only look expired, because their producers' dates were behind."""
+        self._jumps = self._jumps.covering(jumps)
 
     async def new_starts(self, logs: Iterable[tuple[LogSpec, LaneLog]], now_ms: int) -> list[tuple[LogSpec, int]]:
         """Where those of these logs have to start whose first records are overdue. Some may be left to a later call."""
@@ -52,7 +58,7 @@ class OverdueRecords:
         start = log.start_offset
         if spec.settings.retention_ms is None or extent is None or not extent.size:
             return None
-        cutoffs = Cutoffs.of(spec.settings.retention_ms, now_ms, log.clock_jumps or NO_JUMPS)
+        cutoffs = Cutoffs.of(spec.settings.retention_ms, now_ms, self._jumps.covering(log.clock_jumps or NO_JUMPS))
 
         oldest = self._oldest.get(spec.log_id)
         if oldest is None or oldest.offset != start:

@@ -577,7 +577,7 @@ class Processes(WithBroker, SimpleTestCase):
 
     def output_of(self, *flags, **options):
         with self.worker("--timeout=0", *flags, **options) as worker:
-            output, _ = worker.communicate(timeout=60)
+            output, _ = worker.communicate(timeout=150)
         self.assertEqual(worker.returncode, 0, output)
         return output
 
@@ -598,7 +598,8 @@ class Processes(WithBroker, SimpleTestCase):
             with self.subTest(flag):
                 for task in (jobs.wait_for_gate, jobs.hang, jobs.wait_on_thread):
                     task.enqueue()
-                output = self.output_of(flag, "--time-limit=2", set_up="import local_sentry")
+                # The gate stays shut for longer than the worker may run, so the worker must not wait for its threads.
+                output = self.output_of(flag, "--time-limit=5", set_up="import local_sentry", GATE_S="600")
                 expected = {
                     "jobs.wait_for_gate TimeoutError ['wait_for_gate'] None",
                     "jobs.hang TimeoutError ['hang'] None",

@@ -58,7 +58,7 @@ async def query_async():
 @task
 def wait_for_gate():
     seen.append("waiting")
-    return gate.wait(60)
+    return gate.wait(int(os.environ.get("GATE_S", "60")))
 
 
 @task

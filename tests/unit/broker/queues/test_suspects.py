@@ -51,6 +51,7 @@ async def assert_runs_alone(rig: Rig, is_alone: bool) -> None:
         ("error lost", False),
         ("error lost snooze", False),
         ("lost lost", True),
+        ("lost lost unstarted", True),
         ("lost lost error", False),
         ("lost lost snooze", False),
         ("lost lost interruption", False),
@@ -64,10 +65,9 @@ async def test_a_job_runs_alone_after_losing_two_workers_in_a_row(rig: Rig, ends
     await assert_runs_alone(rig, is_alone)
 
 
-@pytest.mark.parametrize("end", ["unstarted", "lost"])
 @on_one_broker
-async def test_a_job_that_stays_suspect_lets_other_jobs_go_first(rig: Rig, end: str) -> None:
-    await run(rig, "lost", "lost", end)
+async def test_a_job_that_has_run_alone_lets_other_jobs_go_first(rig: Rig) -> None:
+    await run(rig, "lost", "lost", "lost")
     others = await take(rig)
     assert (others.is_suspect, len(others.offsets)) == (False, 2)
     await assert_runs_alone(rig, is_alone=True)

@@ -67,7 +67,7 @@ def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, co
     if any(used_attempts):  # only a job that has used an attempt can be a suspect here
         is_first = credit == request.count_max  # the request has no job yet
         used = dict(zip(offsets, used_attempts, strict=True))
-        if queue.locks.was_last_for_suspect and is_suspect(queue, index, offsets[0], used_attempts[0]):
+        if _is_turn_of_others(queue, index, offsets[0], used_attempts[0]):
             used = _jobs_behind_suspects(queue, index, count_max) or _used_attempts(queue, index, count_max)
         attempts = _next_attempts(queue, index, used, is_first=is_first)
     else:
@@ -78,8 +78,15 @@ def lock_jobs(queue: Queue, index: int, request: TakeRequest, *, credit: int, co
     lock = queue.locks.new(index, attempts, request, request_id=request.id, credit=credit)
     queue.locks.add_undelivered(lock)
     offset, attempt = next(iter(attempts.items()))
-    queue.locks.was_last_for_suspect = attempt > 1 and is_suspect(queue, index, offset, attempt - 1)
+    is_alone = attempt > 1 and is_suspect(queue, index, offset, attempt - 1)
+    queue.locks.last_suspect = (index, offset, attempt) if is_alone else None
     return lock
+
+
+def _is_turn_of_others(queue: Queue, index: int, offset: int, used_count: int) -> bool:
+    """Whether the next job is a suspect, and a suspect has just had its turn. A suspect that came back has had none."""
+    has_had_turn = queue.locks.last_suspect not in {None, (index, offset, used_count + 1)}
+    return has_had_turn and used_count > 0 and is_suspect(queue, index, offset, used_count)
 
 
 def _used_attempts(queue: Queue, index: int, count: int) -> dict[int, int]:

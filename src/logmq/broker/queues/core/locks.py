@@ -40,13 +40,13 @@ always about to expire, so without this grace every job would be dropped during 
 class Locks:
     """Gives the jobs of one queue to workers for a limited time. Not thread-safe."""
 
-    __slots__ = ("_clock", "_lock_clock", "_queue", "_token", "_undelivered", "next_expiry_s", "was_last_for_suspect")
+    __slots__ = ("_clock", "_lock_clock", "_queue", "_token", "_undelivered", "last_suspect", "next_expiry_s")
 
     def __init__(self, queue: Queue) -> None:
         self.next_expiry_s = inf
         """No lock expires before this time."""
-        self.was_last_for_suspect = False
-        """Whether the latest lock of a take was for a job that has to run alone."""
+        self.last_suspect: tuple[int, int, int] | None = None
+        """If the latest lock of a take was for a job that has to run alone: its partition, offset and attempt."""
         self._queue = queue
         self._clock = queue.context.clock
         self._lock_clock = queue.context.lock_clock

@@ -57,6 +57,7 @@ def test_a_task_resumes_after_a_restore(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_the_worker_as_a_process(tmp_path: Path) -> None:
     for package in ("sentry_sdk", "urllib3"):  # Django's environment lacks these, and they are pure Python
         (tmp_path / package).symlink_to(Path(find_spec(package).origin).parent)

@@ -40,6 +40,11 @@ def running_loop() -> asyncio.AbstractEventLoop | None:
         return None
 
 
+def running_task() -> asyncio.Task[Any] | None:
+    """The asyncio task that runs on this thread, if any."""
+    return None if running_loop() is None else asyncio.current_task()
+
+
 def reserve_standard_descriptors() -> None:
     """Open the null device on those of descriptors 0 to 2 that are closed, as after `python app.py <&-`.
 

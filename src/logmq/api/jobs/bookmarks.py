@@ -17,7 +17,7 @@ from logmq.api.kafka.retry import Retry, is_in_doubt
 from logmq.client.errors import refusal_of
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
-from logmq.runtime.loops import running_loop
+from logmq.runtime.loops import running_task
 from logmq.wire.job_messages import JobsRequest, TimeLimit
 from logmq.wire.jobs import Ack, JobId
 
@@ -66,7 +66,7 @@ def is_stop_at_bookmark(error: BaseException | None) -> bool:
 @contextmanager
 def as_saving_task(attempt: Attempt) -> Iterator[None]:
     """Count the current task among the `saving_tasks` during the block, and for good once the run is stopped."""
-    task = None if running_loop() is None else asyncio.current_task()
+    task = running_task()
     if task is None:
         yield
         return

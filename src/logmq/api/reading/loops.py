@@ -17,7 +17,7 @@ from typing import Any
 from weakref import ref
 
 from logmq.api.reading.group_feed import GroupFeed
-from logmq.runtime.loops import running_loop
+from logmq.runtime.loops import running_task
 
 
 @dataclass(frozen=True, slots=True, weakref_slot=True, eq=False)
@@ -53,7 +53,7 @@ class SubscriptionLoops:
 
     def enter(self) -> None:
         """Let the failed transactions of the caller's context repeat the current message, and those of no other."""
-        task = None if running_loop() is None else asyncio.current_task()
+        task = running_task()
         is_on_helper_thread = task is None and (self in _entries() or _is_in_executor())
         reader = get_ident() if task is None else ref(task)
         self.last = Loop(self._feed, self._iterators, reader, is_on_helper_thread)

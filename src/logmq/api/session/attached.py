@@ -11,6 +11,8 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, closing, contextmanager
 from typing import Any, NamedTuple
 
+from logmq.runtime.loops import running_loop
+
 
 class KeptLoop:
     """One event loop for successive calls of `work`, since a pool of connections works only on its first loop.
@@ -45,7 +47,7 @@ class KeptLoop:
         if (runner := self._idle.pop(os.getpid(), None)) is None:
             return
 
-        if is_loop_running():  # closing runs the kept loop once more, which this thread cannot do
+        if running_loop() is not None:  # closing runs the kept loop once more, which this thread cannot do
             with ThreadPoolExecutor(1) as other_thread:
                 other_thread.submit(runner.close).result()
         else:
@@ -78,12 +80,3 @@ def asyncio_runner(client: object, main: Coroutine[Any, Any, object]) -> Abstrac
     """A block with the runner for the coroutine of a client's worker. Its loop is new unless the client is attached."""
     kept = next((one.loop for one in attachments.copy() if one.client is client), None)
     return asyncio.Runner() if kept is None else kept.lent(main)
-
-
-def is_loop_running() -> bool:
-    """Whether an event loop is running on this thread."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return False
-    return True

@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 from logmq.api.jobs.asynchronous import TaskHandle
 from logmq.api.jobs.blocking import ThreadHandle
 from logmq.api.jobs.handles import WorkerHandle
-from logmq.api.session.attached import asyncio_runner, is_loop_running
+from logmq.api.session.attached import asyncio_runner
 from logmq.api.session.runner import SessionThread
 from logmq.api.session.session import ClientSession
 from logmq.api.worker import exits
@@ -29,6 +29,7 @@ from logmq.api.worker.sources.kafka import KafkaSource
 from logmq.client.errors import ClientClosed
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import LogMQError
+from logmq.runtime.loops import running_loop
 
 type Handler = Callable[[Any], Any]
 type ClientThread = Callable[[], SessionThread]
@@ -55,7 +56,7 @@ def work(
     if not has_coroutines:
         return _SupervisedWorker(options, client, partial(ThreadSlots, handler, options, client())).run()
 
-    if is_loop_running():
+    if running_loop() is not None:
         raise RuntimeError(
             "work() cannot run async tasks while an event loop is running on this thread, as in an async test;"
             " use `await asyncio.to_thread(mq.work, timeout=0)`, or `await mq.work()` of an AsyncClient"

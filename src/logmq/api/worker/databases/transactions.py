@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 
 from logmq.api.worker.databases import django
 from logmq.api.worker.databases.queries import Caller, Used, current_caller
-from logmq.runtime.loops import running_loop
+from logmq.runtime.loops import running_task
 
 _PQTRANS_IDLE = 0
 _PQTRANS_ACTIVE = 1
@@ -59,7 +59,7 @@ def note_connection(connection: Any) -> None:
 
 def _add_connection(used: Used, connection: Any) -> None:
     connections = used.connections
-    connections[ref(connection, lambda dead: connections.pop(dead, None))] = _current_task()
+    connections[ref(connection, lambda dead: connections.pop(dead, None))] = running_task()
     driver_connection = connection.connection.driver_connection
     if _is_a(driver_connection, "psycopg", "BaseConnection"):
         release_psycopg(driver_connection)  # it belongs to the engine's pool, even if this job has opened it
@@ -144,10 +144,6 @@ def _is_streaming_with_autocommit(connection: Any) -> bool:
         return False
     pgconn = connection.pgconn
     return bool(connection.autocommit and pgconn.transaction_status == _PQTRANS_ACTIVE and not pgconn.pipeline_status)
-
-
-def _current_task() -> asyncio.Task[Any] | None:
-    return None if running_loop() is None else asyncio.current_task()
 
 
 # -- whether it has written --------------------------------------------------------------------------------------------
@@ -253,7 +249,7 @@ async def _has_written_async(transaction: _Open) -> bool:
             return not _is_free(connection) or bool((await connection.execute(_IF_WRITTEN, prepare=False)).rowcount)
         if _is_a(connection, "asyncpg", "Connection"):
             # asyncpg has no lock, so the query of another task would fail if it came during this one.
-            is_free = last_user is not None and (last_user is _current_task() or last_user.done())
+            is_free = last_user is not None and (last_user is running_task() or last_user.done())
             return not is_free or await connection.execute(_IF_WRITTEN) != "SELECT 0"
         return await asyncio.to_thread(_has_written, connection)
     return True

@@ -4,14 +4,15 @@ import asyncio
 import os
 import selectors
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
+from contextlib import contextmanager, nullcontext
 from functools import cache, cached_property
 from importlib import import_module
 from typing import Any
 
 from logmq.runtime.clock import monotonic
-from logmq.runtime.loops import running_loop
+from logmq.runtime.loops import running_loop, running_task
 from logmq.runtime.threads import ThreadPool, gevent_monkey
 
 
@@ -38,42 +39,49 @@ def has_greenlets() -> bool:
 
 
 class _SharedThread(selectors.SelectSelector):
-    """Waits by letting other greenlets run. asyncio has one running loop for each thread, and they must not see ours.
+    """Waits by letting other greenlets run.
 
-    Greenlets survive a fork, so it also stops the loop in the child.
+    asyncio notes one running loop and one current task for each thread. The greenlets must not see ours, and our loop
+    must not see theirs. Greenlets survive a fork, so this selector also stops the loop in the child.
     """
 
     def __init__(self) -> None:
         self._selector: selectors.BaseSelector = import_module("gevent.selectors").GeventSelector()
         self._process = os.getpid()
-        self._others_loop: asyncio.AbstractEventLoop | None = None
+        self._hidden_loop: asyncio.AbstractEventLoop | None = None
+        self._hidden_task: asyncio.Task[Any] | None = None
         for name in ("register", "unregister", "modify", "get_key", "get_map", "close"):
             setattr(self, name, getattr(self._selector, name))
 
-    def enter(self, loop: asyncio.AbstractEventLoop | None) -> None:
-        """Make this the running loop."""
-        self._others_loop = running_loop()
-        asyncio.events._set_running_loop(loop)
+    @contextmanager
+    def exchanged(self) -> Iterator[None]:
+        """Hide the thread's running loop and current task during the block, and show the hidden ones instead."""
+        self._exchange()
+        try:
+            yield
+        finally:
+            self._exchange()
 
-    def leave(self) -> None:
-        """Hide our event loop from asyncio, and restore the running loop of the other greenlets."""
-        asyncio.events._set_running_loop(self._others_loop)
+    def _exchange(self) -> None:
+        loop, task = running_loop(), running_task()
+        if task is not None:
+            asyncio.tasks._leave_task(task.get_loop(), task)
+        asyncio.events._set_running_loop(self._hidden_loop)
+        if self._hidden_task is not None:
+            asyncio.tasks._enter_task(self._hidden_task.get_loop(), self._hidden_task)
+        self._hidden_loop, self._hidden_task = loop, task
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait for ready sockets, hiding this loop from other greenlets meanwhile.
 
         In a forked child it never returns.
         """
-        loop = asyncio.get_running_loop()
-        self.leave()
-        try:
+        with self.exchanged():
             ready = self._selector.select(timeout)
             if os.getpid() != self._process:
                 self._selector.close()
                 threading.Event().wait()
             return ready
-        finally:
-            self.enter(loop)
 
 
 class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):
@@ -85,24 +93,15 @@ class StandardLoop(_OwnThreads, asyncio.SelectorEventLoop):
 
     def run_forever(self) -> None:
         """Run the loop until it is stopped. On a thread that greenlets share, the loop is hidden from the others."""
-        if self._shared is None:
+        with nullcontext() if self._shared is None else self._shared.exchanged():
             super().run_forever()
-            return
-        self._shared.enter(None)
-        try:
-            super().run_forever()
-        finally:
-            self._shared.leave()
 
     def run_in_executor(self, executor: Executor | None, function: Callable[..., Any], *arguments: Any) -> Any:  # type: ignore[override]
         """Run a function on a thread. Under gevent, starting a thread lets other greenlets run, so hide the loop."""
         if self._shared is None or running_loop() is not self:
             return super().run_in_executor(executor, function, *arguments)
-        self._shared.leave()
-        try:
+        with self._shared.exchanged():
             return super().run_in_executor(executor, function, *arguments)
-        finally:
-            self._shared.enter(self)
 
     def time(self) -> float:
         """The loop's time in seconds, from `monotonic`."""

@@ -425,3 +425,42 @@ def test_greenlets_do_not_see_a_loop_that_starts_a_thread(program: Program) -> N
         with asyncio.Runner(loop_factory=new_loop) as runner:
             runner.run(start_a_thread())
     """) == ["None"]
+
+
+@pytest.mark.skipif(sys.platform == "linux" and not hasattr(socket, "AF_ALG"), reason="gevent fails on imitated macOS")
+@pytest.mark.slow
+def test_two_loops_start_threads_under_gevent(program: Program) -> None:
+    """asyncio allows one current task on a thread. The second loop runs a task while the first starts a thread."""
+    assert program("""
+        from gevent import monkey; monkey.patch_all()
+        import asyncio, gevent
+        from logmq.embedded.loop import new_loop
+
+        async def start_a_thread():
+            before = asyncio.current_task()
+            await asyncio.to_thread(int)
+            return asyncio.current_task() is before
+
+        def run_a_brokers_loop():
+            with asyncio.Runner(loop_factory=new_loop) as runner:
+                return runner.run(start_a_thread())
+
+        loops = [gevent.spawn(run_a_brokers_loop) for _ in range(2)]
+        print([loop.get(timeout=10) for loop in loops])
+    """) == ["[True, True]"]
+
+
+@pytest.mark.skipif(sys.platform == "linux" and not hasattr(socket, "AF_ALG"), reason="gevent fails on imitated macOS")
+@pytest.mark.slow
+def test_a_coroutine_can_wait_for_the_broker_under_gevent(program: Program) -> None:
+    assert program("""
+        from gevent import monkey; monkey.patch_all()
+        import asyncio, logmq
+
+        async def send():
+            before = asyncio.current_task()
+            print(broker.topic("orders").send(b"x").offset, asyncio.current_task() is before)
+
+        with logmq.Broker() as broker:
+            asyncio.run(send())
+    """) == ["0 True"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
@@ -12,7 +13,7 @@ from logmq.api.admin.queues import QueueAdmin
 from logmq.api.admin.restoring import KeptTopic
 from logmq.api.admin.set_up import QUEUE_TOPIC_SETTINGS, MissingSettings, as_it_is, describe_or_create
 from logmq.api.outbox.testing import test_brokers
-from logmq.api.task_queue.applications import group_of, group_of_application, queue_of
+from logmq.api.task_queue.applications import group_of, group_of_application, needs_naming, queue_of
 from logmq.api.task_queue.identity import Identity, have_other_variables, is_made_for_other_value
 from logmq.api.task_queue.options import checked_defaults
 from logmq.api.task_queue.schedules import DeclaredTask, QueueSchedules
@@ -62,7 +63,7 @@ class Registry[T: RegisteredTask]:
     def __init__(self, application: str | None = None, defaults: Mapping[str, Any] | None = None) -> None:
         """Check the application's name and the defaults of its tasks. Raises: TypeError, ValueError, RequestError."""
         self.group = group_of_application(application)
-        self.is_named = application is not None
+        self._is_named = application is not None
         """Whether the program has named its application, even if that name is the default one."""
         self.defaults = checked_defaults(defaults)
         self.by_name: dict[str, T] = {}
@@ -81,6 +82,14 @@ class Registry[T: RegisteredTask]:
         self._prepared: WeakKeyDictionary[ClientSession, set[str]] = WeakKeyDictionary()
         self._preparing: dict[tuple[ClientSession, str], asyncio.Future[LogMQError | None]] = {}
         """The set-ups in progress. Other calls wait for them, since each would need a connection of its own."""
+
+    def ignored_application(self) -> str | None:
+        """The name in `LOGMQ_APPLICATION`, if that variable seems to be meant for this client, which has no name.
+
+        Clients cannot follow the variable, since a program that has it set would leave its waiting jobs behind.
+        """
+        intended = os.environ.get("LOGMQ_APPLICATION")
+        return intended if intended and needs_naming(intended) and not self._is_named else None
 
     def add(self, task: T) -> None:
         """Register a task. A function that is defined again, as in a notebook, replaces itself. Raises: ValueError."""

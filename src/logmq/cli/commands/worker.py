@@ -2,7 +2,6 @@
 
 import asyncio
 import inspect
-import os
 import sys
 import traceback
 from collections.abc import Callable, Mapping
@@ -16,7 +15,7 @@ import click
 
 from logmq.api.async_client import AsyncLog, BlockingTwin
 from logmq.api.log import Log
-from logmq.api.task_queue.applications import needs_naming, queue_topic
+from logmq.api.task_queue.applications import queue_topic
 from logmq.api.task_queue.command import FLAGS, PROCESS_FLAGS, flag_name, run_command, work_arguments
 from logmq.api.task_queue.definition import TaskDefinition
 from logmq.api.task_queue.log_setup import FORMATS, LEVELS, LogSetup
@@ -149,12 +148,8 @@ def _client(application: str) -> Log | AsyncLog:
 
 
 def _check_intended_application(log: Log | AsyncLog, path: str) -> None:
-    """Refuse a client without a name if the environment seems to give it one. Raises: UsageError.
-
-    Clients cannot follow the variable, since a program that has it set would leave its waiting jobs behind.
-    """
-    intended = os.environ.get("LOGMQ_APPLICATION")
-    if intended and needs_naming(intended) and not log._tasks.is_named:
+    """Refuse a client without a name if the environment seems to give it one. Raises: UsageError."""
+    if intended := log._tasks.ignored_application():
         raise click.UsageError(
             f"LOGMQ_APPLICATION is {intended!r}, but clients do not read that variable, and {path} names no"
             f" application, so this worker would run the jobs of the application {log._tasks.group!r}. If that is"

@@ -111,6 +111,13 @@ class Command(BaseCommand):
 
         if flags["event_loop"] == "own":
             raise CommandError("--event-loop own is only for a backend in TASKS")
+        if intended := mq._tasks.ignored_application():
+            raise CommandError(
+                f"LOGMQ_APPLICATION is {intended!r}, but mq does not read that variable, so this worker would run the"
+                f" jobs of the application {mq._tasks.group!r}. If that is right, unset the variable for the worker."
+                f' Otherwise add "APPLICATION": "{intended}" to the setting LOGMQ; jobs that are already waiting do not'
+                " move"
+            )
         import_tasks()
         if not (mq._tasks.by_name or mq._tasks.handlers or mq._tasks.outboxes):
             remedy = "define them with @mq.task in the tasks.py of an installed application"

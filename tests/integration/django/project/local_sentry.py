@@ -1,6 +1,7 @@
 """Sentry's usual set-up, with a transport that prints the events instead of sending them."""
 
 import sentry_sdk
+from sentry_sdk.integrations.django import DjangoIntegration
 
 
 class Printing(sentry_sdk.Transport):
@@ -21,4 +22,10 @@ class Printing(sentry_sdk.Transport):
         self.unsent = ()
 
 
-sentry_sdk.init(dsn="http://key@127.0.0.1/1", transport=Printing)
+# By itself, Sentry would import every library of the tests' environment that it knows, which takes ten seconds.
+sentry_sdk.init(
+    dsn="http://key@127.0.0.1/1",
+    transport=Printing,
+    auto_enabling_integrations=False,
+    integrations=[DjangoIntegration()],
+)

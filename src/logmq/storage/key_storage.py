@@ -71,6 +71,10 @@ class KeyStorage(Protocol):
         """The first offsets of the extents that have any of `[start, end)`."""
         ...
 
+    def read_batch_nowait(self, partition: TopicPartition, place: BatchPlace, position_of: PositionOf) -> bytes | None:
+        """The bytes at a place, or None if they are not in memory. The caller must verify them."""
+        ...
+
     async def read_batches(
         self, partition: TopicPartition, places: Sequence[BatchPlace], position_of: PositionOf
     ) -> dict[BatchPlace, bytes]:

@@ -18,7 +18,7 @@ from tests.support.exposition import Exposition
 from tests.support.moved_time import stepping
 from tests.support.waiting import attempts, until
 
-from logmq.broker.consuming import key_watcher
+from logmq.broker.consuming import key_watcher, newest
 from logmq.celery import descriptions
 from logmq.testing import Broker
 
@@ -128,9 +128,9 @@ def test_a_wait_does_not_search_for_a_result_that_the_index_lacks(
 ) -> None:
     backend = project.app.backend
     assert project.app.AsyncResult("done").ready()  # which loads the index
-    calls = calls_of(monkeypatch, key_watcher, "look_up_for_client")
+    calls = calls_of(monkeypatch, newest, "look_up_for_client")
     assert next(backend.get_many(["absent", "done"], WAIT_S))[0] == "done"
-    assert [key for *_, key, _ in calls] == [backend.get_key_for_task("done")]
+    assert backend.get_key_for_task("absent") not in [key for *_, key, _ in calls]
 
 
 def test_tasks_that_are_sent_while_one_starts_share_a_take(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:

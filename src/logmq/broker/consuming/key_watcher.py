@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from logmq.broker.consuming.key_feeds import KeyFeed, KeyFeeds, Run
 from logmq.broker.consuming.key_index import KeyIndexes
-from logmq.broker.consuming.newest import Newest, check_keyed, is_surely_absent, look_up_for_client
+from logmq.broker.consuming.newest import Newest, check_keyed, newest_for_client
 from logmq.broker.consuming.records import size_of
 from logmq.broker.topic_logs import TopicLogs
 from logmq.errors import LogMQError
@@ -245,8 +245,4 @@ class KeyWatcher:
         await check_keyed(self._logs, topic)
         if topic.format is Format.PLAIN or watch.is_follower:
             return None
-        if watch.index is None and is_surely_absent(self._logs, self._indexes, topic, watch.key):
-            return None
-        with Share(self._logs.transit.answers) as share:
-            lookup = await look_up_for_client(self._logs, self._indexes, share, topic, watch.key, watch.index)
-        return lookup.newest
+        return await newest_for_client(self._logs, self._indexes, topic, watch.key, watch.index)

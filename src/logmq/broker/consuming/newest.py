@@ -5,9 +5,12 @@ differently and partitions get added. Among those, the latest timestamp counts.
 """
 
 from collections.abc import Sequence
+from enum import Enum
+from typing import Final
 
 from logmq.broker.consuming.chunks import read
 from logmq.broker.consuming.index.entries import Hit
+from logmq.broker.consuming.index.fetching import fetch_nowait
 from logmq.broker.consuming.key_index import KeyIndex, KeyIndexes
 from logmq.broker.consuming.keys import keys_of, records_at
 from logmq.broker.consuming.records import size_of
@@ -25,6 +28,15 @@ _GROWTH = 4
 """Each step back is so much longer than the one before. Within a step, records can only be read forwards."""
 
 type Newest = tuple[TopicPartition, BatchRecord]
+
+
+class Unknown(Enum):
+    """The result of a lookup that would have to wait. It cannot be None, which means that the key has no record."""
+
+    UNKNOWN = "unknown"
+
+
+UNKNOWN: Final = Unknown.UNKNOWN
 
 
 async def check_keyed(logs: TopicLogs, topic: TopicMetadata) -> None:
@@ -45,17 +57,24 @@ def unsynced_partitions(logs: TopicLogs, topic: TopicMetadata, key: bytes) -> li
     return [partition for partition in topic.partitions() if logs.may_have_unsynced(partition, key)]
 
 
-def is_surely_absent(logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes) -> bool:
-    """Whether the index of a topic with one partition shows, without any waiting, that a key has no record.
+def newest_nowait(logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes) -> Newest | Unknown | None:
+    """The newest record of a key or None, if the index of a topic with one partition shows that without waiting.
 
-    Celery asks that before it stores each result. If this returns False, `find_newest` has the answer, or the error.
+    Celery asks that before it stores each result, and for each `state` and `get`. A record from here is so small that
+    it needs no `Share`. If this returns `UNKNOWN`, `find_newest` has the answer, or the error.
     """
     if topic.partition_count > 1 or indexes.existing(topic) is None:
-        return False
+        return UNKNOWN
+    partition = TopicPartition(topic.name, 0)
     try:
-        return indexes.led(TopicPartition(topic.name, 0)).surely_lacks(key)
+        index = indexes.led(partition)
+        hits = index.find_nowait(key)
+        if not hits:
+            return UNKNOWN if hits is None else None
+        record = fetch_nowait(logs, partition, hits[0], index.position_of)
     except LogMQError:
-        return False
+        return UNKNOWN
+    return UNKNOWN if record is None or record.key != key else (partition, record)
 
 
 async def find_newest(
@@ -67,6 +86,16 @@ async def find_newest(
     Raises: Damaged, UnreadableBatch, UnknownTopic, UnknownPartition, NotLeader, Unavailable.
     """
     return (await look_up(logs, indexes, topic, key, index)).newest
+
+
+async def newest_for_client(
+    logs: TopicLogs, indexes: KeyIndexes, topic: TopicMetadata, key: bytes, index: int | None = None
+) -> Newest | None:
+    """The newest record of a key, or None. A large record first waits for its turn to use memory."""
+    if index is None and (found := newest_nowait(logs, indexes, topic, key)) is not UNKNOWN:
+        return found
+    with Share(logs.transit.answers) as share:
+        return (await look_up_for_client(logs, indexes, share, topic, key, index)).newest
 
 
 async def look_up_for_client(

@@ -94,6 +94,16 @@ class KeyFiles:
         first_offset = log.segment_at(start).base_offset
         return [segment.base_offset for segment in log.segments if first_offset <= segment.base_offset < end]
 
+    def read_batch_nowait(self, partition: TopicPartition, place: BatchPlace, position_of: PositionOf) -> bytes | None:
+        """The bytes at a place of a log, or None if the page cache lacks them. The caller must verify them."""
+        segment = self._find(partition).segment_at(place.offset)
+        if (origin := position_of(segment.base_offset)) is None:
+            return None
+        try:
+            return segment.file.read_cached_at(place.position_in(origin), place.size)
+        except OSError:  # an ordinary read reports it
+            return None
+
     async def read_batches(
         self, partition: TopicPartition, places: Sequence[BatchPlace], position_of: PositionOf
     ) -> dict[BatchPlace, bytes]:

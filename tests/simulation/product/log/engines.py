@@ -12,7 +12,7 @@ from tests.simulation.product.log.model import Seen, Stored
 from tests.simulation.product.simulation import Simulation
 from tests.unit.storage.cluster import backups, recoveries
 
-from logmq.broker.consuming.newest import is_surely_absent
+from logmq.broker.consuming.newest import newest_nowait
 from logmq.errors import NotLeader, OffsetOutOfRange
 from logmq.limits import MIB
 from logmq.model import Format, TopicPartition
@@ -85,7 +85,7 @@ async def surely_absent(simulation: Simulation, keys: list[str]) -> list[str]:
                 break
             with suppress(NotLeader):
                 await index.find(TopicPartition(TOPIC, 0), key.encode())
-            if is_surely_absent(broker, broker.key_indexes, topic, key.encode()):
+            if newest_nowait(broker, broker.key_indexes, topic, key.encode()) is None:
                 denied.append(key)
         return denied
 

@@ -194,11 +194,11 @@ def a_follower_forgets_the_former_partition(patch: Patch) -> None:
     limits={"broker.consuming.index.memtable.KEY_MEMTABLE_COUNT_MAX": 1},
 )
 def a_key_in_a_discarded_run_is_surely_absent(patch: Patch) -> None:
-    surely_lacks = PartitionIndex.surely_lacks
+    find_nowait = PartitionIndex.find_nowait
 
-    def lacks_outside_holes(index: PartitionIndex, key: bytes) -> bool:
+    def find_outside_holes(index: PartitionIndex, key: bytes) -> object:
         with patch.context() as meanwhile:
             meanwhile.setattr(index, "_holes", [])
-            return surely_lacks(index, key)
+            return find_nowait(index, key)
 
-    patch.setattr(PartitionIndex, "surely_lacks", lacks_outside_holes)
+    patch.setattr(PartitionIndex, "find_nowait", find_outside_holes)

@@ -1,4 +1,4 @@
-"""LookUpKey: the answer without a task for a key that has no record, and the wait for a value."""
+"""LookUpKey: the answer without a task for a recent record or a missing key, and the wait for a value."""
 
 import asyncio
 import sys
@@ -68,6 +68,33 @@ async def test_a_missing_key_needs_no_task_while_records_keep_arriving(client: A
     assert [await value_of(client, name) for name in reversed(names)] == names[::-1]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whether a read would wait")
+async def test_a_recent_record_needs_no_task(client: AdminSession) -> None:
+    """That is how Celery asks for a state. Each newer record and each tombstone counts at once."""
+    for value in (b"first", b"second", None, b"third"):
+        await put(client, b"before", b"key", b"after", value=value)
+        assert isinstance(ask(client, b"key"), bytes)
+        assert await value_of(client, b"key") == value
+    assert isinstance(ask(client, b"key", wait_ms=25), bytes)
+
+
+async def test_a_recent_record_is_gone_once_it_is_trimmed(client: AdminSession) -> None:
+    await put(client, b"key", b"kept")
+    assert await value_of(client, b"key") == b"v"
+    await client.broker.led.trim(FIRST, 1)
+    assert [await value_of(client, name) for name in (b"key", b"kept")] == [None, b"v"]
+
+
+async def test_a_recent_record_is_found_if_its_position_leads_elsewhere(client: AdminSession) -> None:
+    """Compaction moves batches."""
+    await put(client, b"key", value=b"old")
+    await put(client, b"key", value=b"new")
+    assert await value_of(client, b"key") == b"new"
+    positions = client.broker.key_indexes.led(FIRST).memtable.coverage.positions
+    positions[0] = positions[1]
+    assert await value_of(client, b"key") == b"new"
+
+
 @pytest.mark.parametrize(("batch_count", "key_count"), [(1, 1000), (50, 1)])
 async def test_a_key_is_found_after_more_records_than_are_indexed_at_once(
     client: AdminSession, batch_count: int, key_count: int
@@ -100,7 +127,9 @@ async def test_a_key_is_found_after_its_entry_was_stored(client: AdminSession) -
     assert isinstance(ask(client, b"missing"), bytes)
 
 
-async def test_a_missing_key_is_revealed_only_with_the_right_to_read(client: AdminSession) -> None:
+async def test_a_key_is_revealed_only_with_the_right_to_read(client: AdminSession) -> None:
+    await put(client, b"key")
+    assert await value_of(client.as_user("bob"), b"key") == "declined"
     assert await value_of(client.as_user("bob"), b"missing") == "declined"
 
 

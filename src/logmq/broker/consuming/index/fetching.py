@@ -76,6 +76,24 @@ async def fetch(
     return Fetched([record for record in records if record.offset >= start and record.key == key], count)
 
 
+def fetch_nowait(logs: TopicLogs, partition: TopicPartition, hit: Hit, position_of: PositionOf) -> BatchRecord | None:
+    """On the leader, read the record of a hit in a small, uncompressed batch.
+
+    Returns None if `fetch` is needed: the batch is of another kind, is not in memory, or has been moved or deleted.
+    Raises: UnknownTopic, UnknownPartition, NotLeader.
+    """
+    is_cheap = hit.record_size and hit.batch_size <= _WASTED_SIZE_MAX
+    if not is_cheap or hit.offset < logs.led.bounds(partition).log_start_offset:
+        return None
+    place = BatchPlace(hit.offset, hit.batch_position, hit.batch_size)
+    if (batch := logs.key_storage.read_batch_nowait(partition, place, position_of)) is None:
+        return None
+
+    start = batches.HEADER_SIZE + hit.record_position
+    records = _verified(batch[: batches.HEADER_SIZE], [batch[start : start + hit.record_size]], [hit])
+    return records[0] if records else None
+
+
 def _first_batches(hits: Sequence[Hit]) -> list[_Batch]:
     wanted = []
     count = 0

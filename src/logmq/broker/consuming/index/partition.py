@@ -139,19 +139,25 @@ class PartitionIndex:
         hits = self.memtable.find(Search(digest_of(key)))
         return hits[0].offset if hits else None
 
-    def surely_lacks(self, key: bytes) -> bool:
-        """Whether it shows without any waiting that a key has no record. Raises: as `RecordStore.read`."""
+    def find_nowait(self, key: bytes) -> list[Hit] | None:
+        """A key's last entry, or an empty list if it has none.
+
+        Returns None if `find` is needed, because the index is behind or a run may have the key.
+        Raises: as `RecordStore.read`.
+        """
         if not self._is_loaded or self._updating is not None:
-            return False
+            return None
         bounds = self._logs.led.bounds(self.partition)
         if self.end < bounds.last_stable_offset and self._may_grow():
             for portion in portions_nowait(self._logs, self.partition, self.end, self.memtable.coverage.end_position):
                 self._add(portion)
+        if self._uncovered(bounds.log_start_offset, bounds.last_stable_offset):
+            return None
 
         search = Search(digest_of(key))
-        if self._uncovered(bounds.log_start_offset, bounds.last_stable_offset) or self.memtable.find(search):
-            return False
-        return not any(self._shared.reader.may_have(run, search) for run in self.runs)
+        if hits := self.memtable.find(search):
+            return hits
+        return None if any(self._shared.reader.may_have(run, search) for run in self.runs) else []
 
     def position_of(self, offset: int) -> int | None:
         """The position of the extent that begins at this offset, if a run or the memtable knows it."""

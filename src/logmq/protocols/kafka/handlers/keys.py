@@ -11,14 +11,13 @@ import msgspec
 from msgspec.structs import replace
 
 from logmq.broker.consuming.key_watcher import KeyWatcher
-from logmq.broker.consuming.newest import is_surely_absent, look_up_for_client, unsynced_partitions
+from logmq.broker.consuming.newest import UNKNOWN, Newest, newest_for_client, newest_nowait, unsynced_partitions
 from logmq.errors import LogMQError
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.dispatch import Answer
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
-from logmq.runtime.transit import Share
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.key_messages import KeyRequest, KeyResponse, WatchRequest
 
@@ -32,21 +31,29 @@ _DECLINED = KeyResponse(is_declined=True)
 _KEY_DECODER = msgspec.msgpack.Decoder(KeyRequest)
 _WATCH_DECODER = msgspec.msgpack.Decoder(WatchRequest)
 _ENCODER = msgspec.msgpack.Encoder()
-_ABSENT = _ENCODER.encode(KeyResponse())
 
 
 def look_up_key_frame(frame: Frame, context: KafkaContext) -> Answer:
     """Answer with the newest record of a key, or decline."""
     request = _request(frame, _KEY_DECODER)
     broker = context.broker
-    topic = None if request.wait_ms else _indexed_topic(request, context)
-    if (
-        topic is not None
-        and not unsynced_partitions(broker, topic, request.key)
-        and is_surely_absent(broker, broker.key_indexes, topic, request.key)
-    ):
-        return respond(frame, _ABSENT)
+    topic = _indexed_topic(request, context)
+    if topic is not None and not unsynced_partitions(broker, topic, request.key):
+        found = newest_nowait(broker, broker.key_indexes, topic, request.key)
+        if found is not UNKNOWN and (not request.wait_ms or _has_value(found)):
+            return respond(frame, _ENCODER.encode(_response_with(found)))
     return _answer_lookup(frame, request, context)
+
+
+def _has_value(found: Newest | None) -> bool:
+    return found is not None and found[1].value is not None
+
+
+def _response_with(found: Newest | None) -> KeyResponse:
+    if found is None:
+        return KeyResponse()
+    partition, record = found
+    return KeyResponse(partition=partition.index, record=record)
 
 
 async def _answer_lookup(frame: Frame, request: KeyRequest, context: KafkaContext) -> bytes:
@@ -70,14 +77,10 @@ async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaCont
     try:
         await context.broker.sync_acknowledged(unsynced_partitions(context.broker, topic, request.key))
         async with asyncio.timeout(_TIME_MAX_S):
-            with Share(context.broker.transit.answers) as share:
-                lookup = await look_up_for_client(context.broker, context.broker.key_indexes, share, topic, request.key)
+            found = await newest_for_client(context.broker, context.broker.key_indexes, topic, request.key)
     except LogMQError, TimeoutError:
         return _DECLINED
-    if lookup.newest is None:
-        return KeyResponse()
-    partition, record = lookup.newest
-    return KeyResponse(partition=partition.index, record=record)
+    return _response_with(found)
 
 
 async def _wait_for_value(topic: TopicMetadata, request: KeyRequest, context: KafkaContext) -> KeyResponse:

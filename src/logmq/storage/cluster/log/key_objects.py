@@ -86,6 +86,18 @@ class KeyObjects:
             offsets.append(entry.first_offset)
         return offsets
 
+    def read_batch_nowait(self, partition: TopicPartition, place: BatchPlace, position_of: PositionOf) -> bytes | None:
+        """The bytes at a place, or None if their extent or its page is not in memory. The caller must verify them."""
+        log = self._log(partition)
+        if log.is_paged(place.offset) or (number := log.find(place.offset)) >= len(log.extents):
+            return None
+        extent = log.extents[number]
+        origin = position_of(extent.first_offset)
+        if origin is None or (cached := self._partitions.cache.get(extent)) is None:
+            return None
+        position = place.position_in(origin)
+        return cached.data[position : position + place.size]
+
     async def read_batches(
         self, partition: TopicPartition, places: Sequence[BatchPlace], position_of: PositionOf
     ) -> dict[BatchPlace, bytes]:

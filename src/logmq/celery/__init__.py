@@ -23,6 +23,7 @@ module must stay light. docs/adr/0017-celery.md has the reasons for the design.
     celery_state.py            what the other modules need to know of Celery, which may not be installed
     messages.py                kombu's messages as records
     backend.py                 results; chords.py counts the parts of chords
+    read_ahead.py              fetches the results of the next tasks together with an awaited one
     oversized.py               shortens exceptions that are too large to store
     following.py               a thread that reads a topic through outages
     errors.py                  LogMQ's errors as kombu's

@@ -32,6 +32,7 @@ from logmq.celery.errors import (
 )
 from logmq.celery.oversized import needs_shortening, store_to_fit
 from logmq.celery.publishing import deduplicating
+from logmq.celery.read_ahead import read_ahead_for
 from logmq.celery.redis_options import warn_of_backend_without_conventions, with_key_prefix
 from logmq.celery.revocations import end_revocation
 from logmq.diagnostics.log_relay import logger
@@ -66,6 +67,7 @@ class Backend(KeyValueStoreBackend):
         if (broker_url := self._broker_url()) is not None:
             with suppress(ValueError):  # the transport reports that
                 self._compare_with_broker(Url.parse(broker_url))
+        self._read_ahead = read_ahead_for(self._url_in_use)
 
     def _compare_with_broker(self, broker: Url) -> None:
         """Take over the size limit of the broker's URL, and warn if only that URL follows Redis."""
@@ -154,6 +156,7 @@ class Backend(KeyValueStoreBackend):
 
     def delete(self, key: bytes) -> None:
         """Remove a key."""
+        self._read_ahead.discard(key)
         self.set(key, None)
 
     def _forget(self, task_id: str) -> None:
@@ -168,6 +171,17 @@ class Backend(KeyValueStoreBackend):
 
     # -- waiting -----------------------------------------------------------------------------------------------------
 
+    def hold_result(self, result: Any) -> None:
+        """Note the `AsyncResult` of a task that has just been sent, so that a wait for an earlier task can fetch it."""
+        if isinstance(result.id, str) and not result.ignored:
+            self._read_ahead.hold(result, self.get_key_for_task(result.id))
+
+    def add_pending_result(self, result: Any, weak: bool = False) -> Any:
+        """Note a member of a group, which Celery adds weakly. A group does not keep the objects from `send_task`."""
+        if weak:
+            self.hold_result(result)
+        return result
+
     def wait_for_pending(
         self, result: Any, callback: Callable[..., None] | None = None, propagate: bool = True, **options: Any
     ) -> Any:
@@ -175,11 +189,21 @@ class Backend(KeyValueStoreBackend):
         # Celery's own backends call these two private methods. Without them, only a warning and a cache are lost.
         getattr(self, "_ensure_not_eager", lambda: None)()
         remember = getattr(result, "_maybe_set_cache", lambda meta: None)
-        for _, meta in self.get_many([result.id], **options):
-            if meta["status"] in states.PROPAGATE_STATES and (on_interval := options.get("on_interval")) is not None:
-                on_interval()  # raises the error of a parent that caused this one, as a later `get` would
-            remember(meta)
+        if options.get("on_message") is None and (meta := self._fetched_success(result)) is not None:
+            self._cache[result.id] = meta
+        else:
+            ((_, meta),) = self.get_many([result.id], awaited=result, **options)
+        if meta["status"] in states.PROPAGATE_STATES and (on_interval := options.get("on_interval")) is not None:
+            on_interval()  # raises the error of a parent that caused this one, as a later `get` would
+        remember(meta)
         return result.maybe_throw(propagate=propagate, callback=callback)
+
+    def _fetched_success(self, result: Any) -> Meta | None:
+        """The success that an earlier wait has fetched for an `AsyncResult`. Any other state may have been replaced."""
+        if (record := self._read_ahead.take(result)) is None:
+            return None
+        meta: Meta = self.decode_result(record.value)
+        return meta if meta["status"] == states.SUCCESS else None
 
     def get_many(
         self,
@@ -188,12 +212,17 @@ class Backend(KeyValueStoreBackend):
         interval: float | None = 0.5,
         on_message: Callable[[Meta], None] | None = None,
         on_interval: Callable[[], None] | None = None,
+        *,
+        awaited: object = None,
         **_: Any,
     ) -> Iterator[tuple[str, Meta]]:
-        """Yield the results of tasks as they finish. `on_message` also gets their states until then."""
+        """Yield the results of tasks as they finish. `on_message` also gets their states until then.
+
+        `awaited` is the `AsyncResult`, if the wait is for a single one.
+        """
         deadline_s = math.inf if timeout is None else time.monotonic() + timeout
         pending = {self.get_key_for_task(id): id for id in task_ids}
-        early = self._early_records(pending, timeout) if on_message is None else []
+        early = self._early_records(pending, timeout, awaited) if on_message is None else []
         with closing(self._records(pending, deadline_s, interval or 0.5, on_interval)) as records:
             for record in chain(early, records):
                 key, meta = record.raw_key or b"", self.decode_result(record.value)
@@ -204,9 +233,13 @@ class Backend(KeyValueStoreBackend):
                     yield pending.pop(key), meta
 
     @translating_errors
-    def _early_records(self, pending: Collection[bytes], timeout_s: float | None) -> list[logmq.Record[bytes]]:
+    def _early_records(
+        self, pending: Collection[bytes], timeout_s: float | None, awaited: object
+    ) -> list[logmq.Record[bytes]]:
         """The record of a single, quick task, which needs no watch. It may have skipped earlier states."""
-        record = self._results.get_soon(next(iter(pending)), timeout_s) if len(pending) == 1 else None
+        if len(pending) != 1:
+            return []
+        record = self._read_ahead.get_soon(self._results, awaited, next(iter(pending)), timeout_s)
         return [] if record is None else [record]
 
     def _records(

@@ -78,10 +78,14 @@ class ResultStore:
                 unanswered.difference_update(key for key, _ in states)
         return records
 
-    def get_soon(self, key: bytes, timeout_s: float | None) -> logmq.Record[bytes] | None:
-        """The record of a key that has a result, or gets one within a moment. None means that `watch` is needed."""
+    def get_soon(self, key: bytes, timeout_s: float | None, next_keys: list[bytes]) -> dict[bytes, logmq.Record[bytes]]:
+        """The record of a key that has a result or gets one within a moment, and those of some of the `next_keys`.
+
+        If `key` is missing from the answer, `watch` is needed.
+        """
         topic = self._namespace.topic(RESULTS)
-        return _unless_expired(topic._runner().session.direct_watch.wait_for_value(topic.name, key, timeout_s))
+        records = topic._runner().session.direct_watch.wait_for_value(topic.name, key, timeout_s, next_keys)
+        return {record.raw_key or b"": record for record in records if not has_expired(record)}
 
     @contextmanager
     def watch(self, keys: Iterable[bytes]) -> Iterator[Callable[[float], list[KeyState]]]:
@@ -129,7 +133,10 @@ def _retention_s(topic: logmq.TopicInfo) -> float:
     return math.inf if retention == "none" else parse_duration(retention) / 1000
 
 
+def has_expired(record: logmq.Record[bytes]) -> bool:
+    """Whether a stored value no longer counts."""
+    return float(record.headers.get(_EXPIRES) or math.inf) <= time.time() * 1000
+
+
 def _unless_expired(record: logmq.Record[bytes] | None) -> logmq.Record[bytes] | None:
-    if record is None or float(record.headers.get(_EXPIRES) or math.inf) <= time.time() * 1000:
-        return None
-    return record
+    return None if record is None or has_expired(record) else record

@@ -2,7 +2,8 @@
 
 LookUpKey finds the newest record of a key for less than half the processor time of HTTP. The broker declines whatever
 it cannot answer quickly from the index of a compacted topic, and the client then asks over HTTP. It can also wait
-a moment for the key to get a value, which is cheaper than a watch.
+a moment for the key to get a value, which is cheaper than a watch. And it can bring along the records of the keys
+that the client will ask for next. Those are optional, so a client never depends on them.
 
 WatchKeys is a long poll for news of the keys that the connection watches. A request names only the watches that begin
 and end, and ends the wait of the request before it. `broker/consuming/key_watcher.py` says what a watch reports.
@@ -20,6 +21,9 @@ from logmq.wire.jobs import JobReport
 LOOK_UP_KEY = 10_002
 WATCH_KEYS = 10_004
 
+NEXT_KEYS_MAX = 100
+"""The further keys in one lookup: a few milliseconds of work."""
+
 
 class KeyRequest(Struct, frozen=True, array_like=True):
     """The key to look up."""
@@ -28,6 +32,8 @@ class KeyRequest(Struct, frozen=True, array_like=True):
     key: bytes
     wait_ms: Annotated[int, Meta(ge=0)] = 0
     """How long the broker may wait for the key to get a value, before it declines."""
+    next_keys: Annotated[list[bytes], Meta(max_length=NEXT_KEYS_MAX)] = []
+    """Keys to look up too, if `key` has a value."""
 
 
 class KeyResponse(Struct, frozen=True, array_like=True):
@@ -36,6 +42,8 @@ class KeyResponse(Struct, frozen=True, array_like=True):
     is_declined: bool = False
     partition: int = 0
     record: BatchRecord | None = None
+    next_records: list[tuple[int, BatchRecord]] = []
+    """The partitions and newest records of some of the first `next_keys`, all with values."""
 
 
 class NewWatch(Struct, frozen=True, array_like=True):

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from logmq.api.kafka.direct_link import DirectLink
-from logmq.api.reading.direct import KEY_DECODER, DirectReader, message_of
+from logmq.api.reading.direct import KEY_DECODER, DirectReader, message_of, record_from
 from logmq.api.record import Record
 from logmq.wire.jobs import JobId, JobReport
 from logmq.wire.key_messages import LOOK_UP_KEY, WATCH_KEYS, KeyRequest, NewJobWatch, WatchRequest, WatchResponse
@@ -37,16 +37,22 @@ class DirectWatch(DirectReader):
         """
         return self._wait_briefly(partial(self._watch, NewJobWatch(_WATCH_ID, group, topic, *job)), wait_s)
 
-    def wait_for_value(self, topic: str, key: bytes, wait_s: float | None) -> Record[Any] | None:
-        """The message of a key in a compacted topic, if it has a value or gets one within a moment; otherwise None."""
-        return self._wait_briefly(partial(self._look_up, KeyRequest(topic, key, _WAIT_MS)), wait_s)
+    def wait_for_value(self, topic: str, key: bytes, wait_s: float | None, next_keys: list[bytes]) -> list[Record[Any]]:
+        """The message of a key in a compacted topic, followed by those that the broker has added for `next_keys`.
+
+        The list is empty unless the key has a value, or gets one within a moment.
+        """
+        if next_keys and self._waits_to_skip > 0 and _has_time(wait_s):  # after one slow task, many may be finished
+            self._waits_to_skip -= 1
+            return self._attempt(partial(self._look_up, KeyRequest(topic, key, 0, next_keys))) or []
+        return self._wait_briefly(partial(self._look_up, KeyRequest(topic, key, _WAIT_MS, next_keys)), wait_s) or []
 
     def _wait_briefly[T](self, wait: Callable[[DirectLink], T | None], wait_s: float | None) -> T | None:
         """Run `wait` on this thread.
 
         Returns None if the caller's timeout is too short, or direct waits are being skipped.
         """
-        if wait_s is not None and wait_s < 2 * _FALL_BACK_AFTER_S:  # two late responses must not make the caller late
+        if not _has_time(wait_s):
             return None
         if self._waits_to_skip > 0:
             self._waits_to_skip -= 1
@@ -66,9 +72,16 @@ class DirectWatch(DirectReader):
             raise
         return response.ended_jobs[0].job if response.ended_jobs else None
 
-    def _look_up(self, request: KeyRequest, link: DirectLink) -> Record[Any] | None:
-        """Ask the broker for a key's message, with a short wait. After a miss, the next direct waits are skipped."""
+    def _look_up(self, request: KeyRequest, link: DirectLink) -> list[Record[Any]]:
+        """Ask the broker for a key's message. After a wait in vain, the next direct waits are skipped."""
         response = self._ask(LOOK_UP_KEY, request, KEY_DECODER, link, _FALL_BACK_AFTER_S)
         if (message := message_of(request.topic, response.partition, response.record)) is None:
-            self._waits_to_skip = _SKIPPED_AFTER_MISS
-        return message
+            if request.wait_ms:
+                self._waits_to_skip = _SKIPPED_AFTER_MISS
+            return []
+        return [message, *[record_from(request.topic, *found) for found in response.next_records]]
+
+
+def _has_time(wait_s: float | None) -> bool:
+    """Whether a caller with this timeout is still in time after two late responses."""
+    return wait_s is None or wait_s >= 2 * _FALL_BACK_AFTER_S

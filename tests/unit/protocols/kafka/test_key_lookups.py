@@ -19,7 +19,7 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.handlers import keys
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
-from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
+from logmq.wire.key_messages import LOOK_UP_KEY, NEXT_KEYS_MAX, KeyRequest, KeyResponse
 
 FIRST = TopicPartition("t", 0)
 
@@ -48,6 +48,12 @@ def ask(client: AdminSession, key: bytes, wait_ms: int = 0) -> Answer:
 async def value_of(client: AdminSession, key: bytes, wait_ms: int = 0) -> bytes | str | None:
     response = msgspec.msgpack.decode((await answer_of(ask(client, key, wait_ms)))[8:], type=KeyResponse)
     return "declined" if response.is_declined else response.record and response.record.value
+
+
+async def next_keys_found(client: AdminSession, key: bytes, *next_keys: bytes, wait_ms: int = 0) -> list[bytes]:
+    body = msgspec.msgpack.encode(KeyRequest("t", key, wait_ms, list(next_keys)))
+    answer = await answer_of(keys.look_up_key_frame(Frame(LOOK_UP_KEY, 0, 1, "", body, 0), client.context))
+    return [record.key for _, record in msgspec.msgpack.decode(answer[8:], type=KeyResponse).next_records]
 
 
 async def waiting(client: AdminSession, key: bytes) -> asyncio.Task:
@@ -163,3 +169,49 @@ async def test_a_wait_gives_nothing_once_the_right_is_gone(client: AdminSession)
     await client.allow("deny alice read topic:t")
     await put(client, b"key")
     assert await task == "declined"
+
+
+@pytest.mark.usefixtures("lasting_waits")
+@pytest.mark.parametrize("wait_ms", [0, 25])
+async def test_the_next_keys_are_added_up_to_the_first_without_a_value(client: AdminSession, wait_ms: int) -> None:
+    """Their entries may be in a run or in the memtable."""
+    await put(client, b"a", b"b", b"deleted")
+    await value_of(client, b"a")
+    client.broker.key_indexes.led(FIRST).seal()
+    await put(client, b"c", b"d")
+    await put(client, b"deleted", value=None)
+    for gap in (b"missing", b"deleted"):
+        assert await next_keys_found(client, b"a", b"b", b"c", gap, b"d", wait_ms=wait_ms) == [b"b", b"c"]
+        assert await next_keys_found(client, gap, b"a") == []
+    assert await next_keys_found(client.as_user("bob"), b"a", b"b", wait_ms=wait_ms) == []
+
+
+@pytest.mark.usefixtures("lasting_waits")
+async def test_the_next_keys_leave_the_answer_small(client: AdminSession) -> None:
+    await put(client, b"a", b"b", b"c", b"d", value=bytes(30_000))
+    await put(client, b"large", value=bytes(100_000))
+    assert await next_keys_found(client, b"a", b"b", b"c", b"d") == [b"b", b"c"]
+    assert await next_keys_found(client, b"large", b"a") == []
+
+
+@pytest.mark.usefixtures("lasting_waits")
+async def test_the_next_keys_delay_the_answer_only_for_a_moment(
+    client: AdminSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keys, "_NEXT_TIME_MAX_S", 0)
+    await put(client, b"key")
+    assert 0 < len(await next_keys_found(client, b"key", *[b"key"] * NEXT_KEYS_MAX)) < NEXT_KEYS_MAX
+
+
+def test_lookups_work_between_this_release_and_the_last() -> None:
+    """The last release has neither `next_keys` nor `next_records`."""
+    fields = [("topic", str), ("key", bytes), ("wait_ms", int)]
+    old_request = msgspec.defstruct("OldRequest", fields, array_like=True)
+    fields = [("is_declined", bool), ("partition", int), ("record", BatchRecord | None)]
+    old_response = msgspec.defstruct("OldResponse", fields, array_like=True)
+    for new, old in [
+        (KeyRequest("t", b"key", 25), old_request("t", b"key", 25)),
+        (KeyResponse(), old_response(False, 0, None)),
+    ]:
+        assert msgspec.msgpack.decode(msgspec.msgpack.encode(new), type=type(old)) == old
+        assert msgspec.msgpack.decode(msgspec.msgpack.encode(old), type=type(new)) == new

@@ -12,12 +12,16 @@ from msgspec.structs import replace
 
 from logmq.broker.consuming.key_watcher import KeyWatcher
 from logmq.broker.consuming.newest import UNKNOWN, Newest, newest_for_client, newest_nowait, unsynced_partitions
+from logmq.broker.consuming.records import size_of
 from logmq.errors import LogMQError
+from logmq.limits import TRANSIT_SMALL_SIZE
 from logmq.model import Format, TopicMetadata
 from logmq.protocols.kafka.api import OWN_APIS
 from logmq.protocols.kafka.context import KafkaContext
 from logmq.protocols.kafka.dispatch import Answer
 from logmq.protocols.kafka.framing import BadFrame, Frame, respond
+from logmq.records.records import BatchRecord
+from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.key_messages import KeyRequest, KeyResponse, WatchRequest
 
@@ -27,6 +31,10 @@ if TYPE_CHECKING:
 
 _TIME_MAX_S = 0.25
 """Half of the shortest time that a client waits. An index that is being built keeps its progress."""
+_NEXT_TIME_MAX_S = 0.02
+"""For how long the next keys may delay the answer."""
+_NEXT_SIZE_MAX = TRANSIT_SMALL_SIZE // 2
+"""The size of their records together. The answer then needs no share of the memory for data in transit."""
 _DECLINED = KeyResponse(is_declined=True)
 _KEY_DECODER = msgspec.msgpack.Decoder(KeyRequest)
 _WATCH_DECODER = msgspec.msgpack.Decoder(WatchRequest)
@@ -38,7 +46,7 @@ def look_up_key_frame(frame: Frame, context: KafkaContext) -> Answer:
     request = _request(frame, _KEY_DECODER)
     broker = context.broker
     topic = _indexed_topic(request, context)
-    if topic is not None and not unsynced_partitions(broker, topic, request.key):
+    if topic is not None and not request.next_keys and not unsynced_partitions(broker, topic, request.key):
         found = newest_nowait(broker, broker.key_indexes, topic, request.key)
         if found is not UNKNOWN and (not request.wait_ms or _has_value(found)):
             return respond(frame, _ENCODER.encode(_response_with(found)))
@@ -47,6 +55,11 @@ def look_up_key_frame(frame: Frame, context: KafkaContext) -> Answer:
 
 def _has_value(found: Newest | None) -> bool:
     return found is not None and found[1].value is not None
+
+
+def _is_small_value(record: BatchRecord | None) -> bool:
+    """Large values come in series, and the next one would be read in vain."""
+    return record is not None and record.value is not None and size_of(record) <= _NEXT_SIZE_MAX
 
 
 def _response_with(found: Newest | None) -> KeyResponse:
@@ -61,6 +74,9 @@ async def _answer_lookup(frame: Frame, request: KeyRequest, context: KafkaContex
     if (topic := _indexed_topic(request, context)) is not None:
         find = _wait_for_value if request.wait_ms else _look_up
         response = await find(topic, request, context)
+        if request.next_keys and _is_small_value(response.record):
+            next_records = await _look_up_next(topic, request.next_keys, context)
+            response = replace(response, next_records=next_records)
     return respond(frame, _ENCODER.encode(response))
 
 
@@ -81,6 +97,29 @@ async def _look_up(topic: TopicMetadata, request: KeyRequest, context: KafkaCont
     except LogMQError, TimeoutError:
         return _DECLINED
     return _response_with(found)
+
+
+async def _look_up_next(
+    topic: TopicMetadata, keys: list[bytes], context: KafkaContext
+) -> list[tuple[int, BatchRecord]]:
+    """The newest records of the first keys, until one has no value, or their size or the time reaches its limit."""
+    broker = context.broker
+    records: list[tuple[int, BatchRecord]] = []
+    size = 0
+    with suppress(LogMQError, TimeoutError):
+        async with asyncio.timeout(_NEXT_TIME_MAX_S):
+            async for key in in_turns(keys):
+                if unsynced_partitions(broker, topic, key):
+                    break
+                found = await newest_for_client(broker, broker.key_indexes, topic, key)
+                if found is None or found[1].value is None:
+                    break
+                partition, record = found
+                size += size_of(record)
+                if size > _NEXT_SIZE_MAX:
+                    break
+                records.append((partition.index, record))
+    return records if _may_read(context, topic.name) else []  # the right may have been revoked meanwhile
 
 
 async def _wait_for_value(topic: TopicMetadata, request: KeyRequest, context: KafkaContext) -> KeyResponse:

@@ -8,7 +8,7 @@ from copy import deepcopy
 from typing import Any
 
 from tests.simulation.product.log.connections import SILENCE_S, TOPIC
-from tests.simulation.product.log.engines import surely_absent
+from tests.simulation.product.log.engines import values_without_waiting
 from tests.simulation.product.log.followers import Follower
 from tests.simulation.product.log.model import Seen, Topic, Violation, expected_of
 from tests.simulation.product.log.operations import KEYS, Operations
@@ -61,7 +61,7 @@ class Checks:
         if not model.is_plain and len(model.logs) > 1:
             await self._attempt("key_order", self._check_key_order())
         elif not model.is_plain:
-            await self._attempt("absence", self._check_absence())
+            await self._attempt("quick_lookup", self._check_lookups_without_waiting())
 
         await self._attempt("followers", self._check_followers())
 
@@ -132,9 +132,10 @@ class Checks:
             assert response.status in {200, 404}, response
             assert response.json.get("value") == values.get(key), f"HTTP returned {response} for {key!r}"
 
-    async def _check_absence(self) -> None:
-        denied = await surely_absent(self._simulation, list(self._operations.model.values()))
-        assert not denied, f"the index is sure that it lacks {denied}"
+    async def _check_lookups_without_waiting(self) -> None:
+        values = self._operations.model.values()
+        for key, value in (await values_without_waiting(self._simulation, list(KEYS))).items():
+            assert value == values.get(key), f"the index is sure that {key!r} has {value!r}"
 
     async def _check_key_order(self) -> None:
         """A history is in order and has no gap. It may end early only if a transaction hides a record of its key."""

@@ -12,7 +12,7 @@ from tests.simulation.product.log.model import Seen, Stored
 from tests.simulation.product.simulation import Simulation
 from tests.unit.storage.cluster import backups, recoveries
 
-from logmq.broker.consuming.newest import newest_nowait
+from logmq.broker.consuming.newest import UNKNOWN, newest_nowait
 from logmq.errors import NotLeader, OffsetOutOfRange
 from logmq.limits import MIB
 from logmq.model import Format, TopicPartition
@@ -72,24 +72,25 @@ def _records_in(chunk: Chunk) -> list[Seen]:
     return [seen(chunk.first_offset + start, None, value) for start, value in zip(starts, values, strict=True)]
 
 
-async def surely_absent(simulation: Simulation, keys: list[str]) -> list[str]:
-    """Those that the only partition's index denies just after a lookup, before it has replaced any discarded run."""
+async def values_without_waiting(simulation: Simulation, keys: list[str]) -> dict[str, str | None]:
+    """What the only partition's index answers at once just after a lookup, before it has replaced any discarded run."""
     host = leader_of(simulation, 0)
 
-    async def look() -> list[str]:
+    async def look() -> dict[str, str | None]:
         broker = host.broker
         topic = broker.topics.get(TOPIC)
-        denied = []
+        values = {}
         for key in keys:
             if (index := broker.key_indexes.existing(topic)) is None:
                 break
             with suppress(NotLeader):
                 await index.find(TopicPartition(TOPIC, 0), key.encode())
-            if newest_nowait(broker, broker.key_indexes, topic, key.encode()) is None:
-                denied.append(key)
-        return denied
+            if (found := newest_nowait(broker, broker.key_indexes, topic, key.encode())) is not UNKNOWN:
+                value = found and found[1].value
+                values[key] = None if value is None else value.decode()
+        return values
 
-    return [] if host is None else await host.party.start(look())
+    return {} if host is None else await host.party.start(look())
 
 
 class DiskBackup:

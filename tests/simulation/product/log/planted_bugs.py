@@ -185,7 +185,7 @@ def a_follower_forgets_the_former_partition(patch: Patch) -> None:
 
 
 @planted(
-    {"absence"},
+    {"quick_lookup"},
     ("create", "batch"),
     ("append", 0, [("a", 0)]),
     ("read",),

@@ -47,6 +47,7 @@ KEPT = {
         "integration/celery/test_costs.py": (
             "_WAIT_MS _FALL_BACK_AFTER_S _TIME_MAX_S QUEUE_WRITE_DELAY_S _GATHER_S _HEAD_START_S"
         ),
+        "integration/celery/test_read_ahead.py": "_WAIT_MS _FALL_BACK_AFTER_S _TIME_MAX_S _NEXT_TIME_MAX_S",
         "integration/python/workers/counted_worker.py": "_POLL_S _OPEN_CHECK_S",
         "integration/python/direct_calls.py": "SUSPICION_S _IDLE_S _FRESH_S",
         "integration/python/clients/test_closing_races.py": "_LINGER_S",
@@ -64,6 +65,7 @@ KEPT = {
         "unit/broker/queues/test_summaries.py": "JOB_SEARCH_TIME_S",
         "unit/protocols/http/test_tasks.py": "JOB_SEARCH_TIME_S",
         "unit/protocols/http/test_reported_numbers.py": "COUNT_TIME_MAX_S",
+        "unit/protocols/kafka/test_key_lookups.py": "_NEXT_TIME_MAX_S",
     },
     "in virtual time, it is the fault: a blocked timer, or a planted bug": {
         "simulation/cluster/test_failover.py": "HEDGE_AFTER_MIN_S",

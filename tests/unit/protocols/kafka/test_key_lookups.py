@@ -1,4 +1,4 @@
-"""LookUpKey: the answer without a task for a key that has no record, and the wait for a value."""
+"""LookUpKey: the answer without a task for a recent record or a missing key, and the wait for a value."""
 
 import asyncio
 import sys
@@ -19,7 +19,7 @@ from logmq.protocols.kafka.framing import Frame
 from logmq.protocols.kafka.handlers import keys
 from logmq.records.records import BatchRecord, encode
 from logmq.storage.engine import Append
-from logmq.wire.key_messages import LOOK_UP_KEY, KeyRequest, KeyResponse
+from logmq.wire.key_messages import LOOK_UP_KEY, NEXT_KEYS_MAX, KeyRequest, KeyResponse
 
 FIRST = TopicPartition("t", 0)
 
@@ -50,6 +50,12 @@ async def value_of(client: AdminSession, key: bytes, wait_ms: int = 0) -> bytes 
     return "declined" if response.is_declined else response.record and response.record.value
 
 
+async def next_keys_found(client: AdminSession, key: bytes, *next_keys: bytes, wait_ms: int = 0) -> list[bytes]:
+    body = msgspec.msgpack.encode(KeyRequest("t", key, wait_ms, list(next_keys)))
+    answer = await answer_of(keys.look_up_key_frame(Frame(LOOK_UP_KEY, 0, 1, "", body, 0), client.context))
+    return [record.key for _, record in msgspec.msgpack.decode(answer[8:], type=KeyResponse).next_records]
+
+
 async def waiting(client: AdminSession, key: bytes) -> asyncio.Task:
     """A request that waits for the key."""
     task = asyncio.create_task(value_of(client, key, 60_000))
@@ -66,6 +72,33 @@ async def test_a_missing_key_needs_no_task_while_records_keep_arriving(client: A
         assert await value_of(client, name) is None
         await put(client, name, value=name)
     assert [await value_of(client, name) for name in reversed(names)] == names[::-1]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells whether a read would wait")
+async def test_a_recent_record_needs_no_task(client: AdminSession) -> None:
+    """That is how Celery asks for a state. Each newer record and each tombstone counts at once."""
+    for value in (b"first", b"second", None, b"third"):
+        await put(client, b"before", b"key", b"after", value=value)
+        assert isinstance(ask(client, b"key"), bytes)
+        assert await value_of(client, b"key") == value
+    assert isinstance(ask(client, b"key", wait_ms=25), bytes)
+
+
+async def test_a_recent_record_is_gone_once_it_is_trimmed(client: AdminSession) -> None:
+    await put(client, b"key", b"kept")
+    assert await value_of(client, b"key") == b"v"
+    await client.broker.led.trim(FIRST, 1)
+    assert [await value_of(client, name) for name in (b"key", b"kept")] == [None, b"v"]
+
+
+async def test_a_recent_record_is_found_if_its_position_leads_elsewhere(client: AdminSession) -> None:
+    """Compaction moves batches."""
+    await put(client, b"key", value=b"old")
+    await put(client, b"key", value=b"new")
+    assert await value_of(client, b"key") == b"new"
+    positions = client.broker.key_indexes.led(FIRST).memtable.coverage.positions
+    positions[0] = positions[1]
+    assert await value_of(client, b"key") == b"new"
 
 
 @pytest.mark.parametrize(("batch_count", "key_count"), [(1, 1000), (50, 1)])
@@ -100,7 +133,9 @@ async def test_a_key_is_found_after_its_entry_was_stored(client: AdminSession) -
     assert isinstance(ask(client, b"missing"), bytes)
 
 
-async def test_a_missing_key_is_revealed_only_with_the_right_to_read(client: AdminSession) -> None:
+async def test_a_key_is_revealed_only_with_the_right_to_read(client: AdminSession) -> None:
+    await put(client, b"key")
+    assert await value_of(client.as_user("bob"), b"key") == "declined"
     assert await value_of(client.as_user("bob"), b"missing") == "declined"
 
 
@@ -134,3 +169,49 @@ async def test_a_wait_gives_nothing_once_the_right_is_gone(client: AdminSession)
     await client.allow("deny alice read topic:t")
     await put(client, b"key")
     assert await task == "declined"
+
+
+@pytest.mark.usefixtures("lasting_waits")
+@pytest.mark.parametrize("wait_ms", [0, 25])
+async def test_the_next_keys_are_added_up_to_the_first_without_a_value(client: AdminSession, wait_ms: int) -> None:
+    """Their entries may be in a run or in the memtable."""
+    await put(client, b"a", b"b", b"deleted")
+    await value_of(client, b"a")
+    client.broker.key_indexes.led(FIRST).seal()
+    await put(client, b"c", b"d")
+    await put(client, b"deleted", value=None)
+    for gap in (b"missing", b"deleted"):
+        assert await next_keys_found(client, b"a", b"b", b"c", gap, b"d", wait_ms=wait_ms) == [b"b", b"c"]
+        assert await next_keys_found(client, gap, b"a") == []
+    assert await next_keys_found(client.as_user("bob"), b"a", b"b", wait_ms=wait_ms) == []
+
+
+@pytest.mark.usefixtures("lasting_waits")
+async def test_the_next_keys_leave_the_answer_small(client: AdminSession) -> None:
+    await put(client, b"a", b"b", b"c", b"d", value=bytes(30_000))
+    await put(client, b"large", value=bytes(100_000))
+    assert await next_keys_found(client, b"a", b"b", b"c", b"d") == [b"b", b"c"]
+    assert await next_keys_found(client, b"large", b"a") == []
+
+
+@pytest.mark.usefixtures("lasting_waits")
+async def test_the_next_keys_delay_the_answer_only_for_a_moment(
+    client: AdminSession, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(keys, "_NEXT_TIME_MAX_S", 0)
+    await put(client, b"key")
+    assert 0 < len(await next_keys_found(client, b"key", *[b"key"] * NEXT_KEYS_MAX)) < NEXT_KEYS_MAX
+
+
+def test_lookups_work_between_this_release_and_the_last() -> None:
+    """The last release has neither `next_keys` nor `next_records`."""
+    fields = [("topic", str), ("key", bytes), ("wait_ms", int)]
+    old_request = msgspec.defstruct("OldRequest", fields, array_like=True)
+    fields = [("is_declined", bool), ("partition", int), ("record", BatchRecord | None)]
+    old_response = msgspec.defstruct("OldResponse", fields, array_like=True)
+    for new, old in [
+        (KeyRequest("t", b"key", 25), old_request("t", b"key", 25)),
+        (KeyResponse(), old_response(False, 0, None)),
+    ]:
+        assert msgspec.msgpack.decode(msgspec.msgpack.encode(new), type=type(old)) == old
+        assert msgspec.msgpack.decode(msgspec.msgpack.encode(old), type=type(new)) == new

@@ -138,11 +138,18 @@ function orderOf(field: unknown, { value, isQuoted }: Comparison): number | null
   if (text === (typeof field === "boolean" ? value.toLowerCase() : value)) return 0;
   if (NUMBER.test(value)) {
     if (!NUMBER.test(text)) return null;
-    const order = WHOLE.test(text) && WHOLE.test(value) ? Number(BigInt(text) - BigInt(value)) : Number(text) - Number(value);
+    const [whole, sought] = [wholeNumberIn(text), wholeNumberIn(value)];
+    const order = whole !== null && sought !== null ? Number(whole - sought) : Number(text) - Number(value);
     const isCode = typeof field === "string" && (isQuoted || [text, value].some((each) => /^0\d/.test(each))); // 00123 is not 123
     if (order !== 0 || !isCode) return order;
   }
   return typeof field !== "string" ? null : text < value ? -1 : 1;
+}
+
+/** The number with all its digits, also if it is written as `+7` or `7.0`; null if it is no whole number. */
+function wholeNumberIn(text: string): bigint | null {
+  const digits = /^([+-]?\d+)(?:\.0*)?$/.exec(text)?.[1];
+  return digits === undefined ? null : BigInt(digits);
 }
 
 function textOf(field: unknown): string {

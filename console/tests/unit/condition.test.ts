@@ -45,6 +45,8 @@ test.each<[string, boolean]>([
 
 test("ids with more digits than a number has are told apart", () => {
   expect(meets({ id: "12345678901234567890" }, parseCondition("id = 12345678901234567891")!)).toBe(false);
+  expect(meets({ id: "9007199254740993" }, parseCondition("id = 9007199254740992.0")!)).toBe(false);
+  expect(meets({ id: "9007199254740993" }, parseCondition("id > +9007199254740992")!)).toBe(true);
   const stored = parseExactly('{"id": 9007199254740993, "note": "9 \\" 1"}');
   const conditions = ["id = 9007199254740993", "id = 9007199254740992", "id > 9007199254740992", "id contains 993"];
   expect(conditions.map((text) => meets(stored, parseCondition(text)!))).toEqual([true, false, true, true]);

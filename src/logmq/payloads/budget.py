@@ -1,6 +1,7 @@
 """Limits on decoded values, since a few bytes can expand to a huge or deeply nested value."""
 
 import math
+import struct
 
 from logmq.limits import DECODED_DEPTH_MAX, DECODED_SIZE_MAX
 from logmq.version import install_advice
@@ -10,6 +11,11 @@ VALUE_SIZE = 16
 
 _NUMBER_MAX = 2**53 - 1
 """JavaScript rounds larger numbers."""
+
+_SINGLE = struct.Struct("f")
+_SINGLE_NORMAL_MIN = 2.0**-126
+_SINGLE_DIGITS_MIN, _SINGLE_DIGITS_MAX = 6, 9
+"""Four bytes keep any number of six digits, unless it is subnormal. Nine digits identify any four bytes."""
 
 
 class UndecodablePayload(ValueError):
@@ -70,3 +76,17 @@ def shown_number(number: float) -> float | str:
     if math.isfinite(number):
         return number
     return "NaN" if math.isnan(number) else "Infinity" if number > 0 else "-Infinity"
+
+
+def shown_single(number: float) -> float | str:
+    """A floating-point number of four bytes as the shortest number with the same bytes: 0.1 for 0.10000000149011612."""
+    if not math.isfinite(number):
+        return shown_number(number)
+
+    stored = _SINGLE.pack(number)
+    digits_min = _SINGLE_DIGITS_MIN if abs(number) >= _SINGLE_NORMAL_MIN else 1
+    for digit_count in range(digits_min, _SINGLE_DIGITS_MAX + 1):
+        short = float(f"{number:.{digit_count}g}")
+        if _SINGLE.pack(short) == stored:
+            break
+    return short

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from logmq.limits import DECODED_DEPTH_MAX
-from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload, shown_number
+from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload, shown_number, shown_single
 from logmq.values.json_depth import is_deeper_than
 
 _LONG_NUMBER = b"0" * 16
@@ -18,7 +18,7 @@ _NO_TEXT = re.compile(r"[\x00-\x08\x0e-\x1a\x1c-\x1f\x7f]")
 _SMALL_CONTAINERS = bytes(range(0x80, 0xA0))
 """In MessagePack each of these bytes may be a whole map or list, for which the parser takes 70 bytes of memory."""
 _INTEGER_SIZES = (1, 2, 4, 8)
-_FLOATS = {4: struct.Struct(">f"), 8: struct.Struct(">d")}
+_FLOAT, _DOUBLE = struct.Struct(">f"), struct.Struct(">d")
 
 
 def binary(data: bytes) -> dict[str, bytes]:
@@ -85,9 +85,11 @@ def integer(data: bytes, budget: DecodingBudget) -> float | str:
 def float_number(data: bytes, budget: DecodingBudget) -> float | str:
     """Decode a big-endian floating-point number of 4 or 8 bytes. Raises: UndecodablePayload."""
     budget.spend(VALUE_SIZE)
-    if len(data) not in _FLOATS:
-        raise UndecodablePayload(f"a floating-point number has 4 or 8 bytes, not {len(data)}")
-    return shown_number(_FLOATS[len(data)].unpack(data)[0])
+    if len(data) == _FLOAT.size:
+        return shown_single(_FLOAT.unpack(data)[0])
+    if len(data) == _DOUBLE.size:
+        return shown_number(_DOUBLE.unpack(data)[0])
+    raise UndecodablePayload(f"a floating-point number has 4 or 8 bytes, not {len(data)}")
 
 
 def readable(value: Any, budget: DecodingBudget) -> Any:

@@ -9,7 +9,7 @@ import struct
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from logmq.payloads.budget import DecodingBudget, UndecodablePayload, shown_number
+from logmq.payloads.budget import DecodingBudget, UndecodablePayload, shown_number, shown_single
 from logmq.payloads.plain import binary
 from logmq.records.records import MalformedRecord, varint_at
 
@@ -75,9 +75,9 @@ def _string(source: AvroInput) -> str:
 PRIMITIVES: Mapping[str, Reader] = {
     "null": lambda _: None,
     "boolean": _boolean,
-    "int": AvroInput.long,
+    "int": lambda source: shown_number(source.long()),  # a writer's `long` reads as an `int` too
     "long": lambda source: shown_number(source.long()),
-    "float": lambda source: shown_number(_FLOAT.unpack(source.take(4))[0]),
+    "float": lambda source: shown_single(_FLOAT.unpack(source.take(4))[0]),
     "double": lambda source: shown_number(_DOUBLE.unpack(source.take(8))[0]),
     "bytes": lambda source: binary(source.octets()),
     "string": _string,

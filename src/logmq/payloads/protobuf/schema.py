@@ -13,7 +13,7 @@ from google.protobuf import descriptor_pb2, json_format, message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
-from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload, shown_number
+from logmq.payloads.budget import VALUE_SIZE, DecodingBudget, UndecodablePayload, shown_number, shown_single
 from logmq.payloads.framing import message_indexes
 from logmq.payloads.plain import binary, readable
 from logmq.payloads.protobuf.descriptors import name_in_pool, pool_of
@@ -84,6 +84,8 @@ class ProtobufMessage:
         if isinstance(value, (str, bytes)):
             budget.spend(len(value))
             return value if isinstance(value, str) else binary(value)
+        if field.type == FieldDescriptor.TYPE_FLOAT:
+            return shown_single(value)
         return value if isinstance(value, bool) else shown_number(value)
 
 

@@ -47,6 +47,7 @@ _PEM_TEXTS = {
     "ssl.keystore.key": "ssl.key.pem",
 }
 _LOGIN_MODULES = ("PlainLoginModule", "ScramLoginModule")
+_OIDC = ("sasl.oauthbearer.token.endpoint.url", "sasl.oauthbearer.client.id", "sasl.oauthbearer.client.secret")
 _JKS_MAGICS = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
 
 _PROPERTY = re.compile(r"([\w.-]+)(?:\s*[=:]\s*|\s+|$)(.*)")
@@ -105,7 +106,7 @@ def read_properties(path: Path) -> Properties:
 
 
 def _check_mechanism(found: Mapping[str, str]) -> None:
-    """Refuse the logins that librdkafka lacks. Raises: InvalidConfig."""
+    """Refuse the logins that librdkafka cannot perform. Raises: InvalidConfig."""
     mechanism = found.get("sasl.mechanism") or found.get("sasl.mechanisms")
     module = next(iter(found.get(_JAAS, "").split()), "")
     advice = "give the command a listener with SCRAM, PLAIN or client certificates"
@@ -114,6 +115,19 @@ def _check_mechanism(found: Mapping[str, str]) -> None:
     is_kerberos = mechanism == "GSSAPI" or module.endswith("Krb5LoginModule")
     if is_kerberos and not _is_accepted("builtin.features", "sasl_gssapi"):
         raise InvalidConfig(f"this build of confluent-kafka cannot log in with Kerberos: {advice}")
+
+    uses_sasl = found.get("security.protocol", "").lower().startswith("sasl")
+    if uses_sasl and mechanism == "OAUTHBEARER" and (missing := _missing_for_tokens(found)):
+        raise InvalidConfig(f"OAUTHBEARER needs a source of tokens: add {', '.join(missing)} to the properties")
+
+
+def _missing_for_tokens(found: Mapping[str, str]) -> list[str]:
+    """The properties that librdkafka still needs to get tokens by itself, since a file cannot hold a callback."""
+    if found.get("enable.sasl.oauthbearer.unsecure.jwt", "").lower() in {"true", "t", "1"}:
+        return []
+    if found.get("sasl.oauthbearer.method", "").lower() == "oidc":
+        return []  # what else is needed depends on the kind of grant, and librdkafka names it
+    return ["sasl.oauthbearer.method=oidc", *[name for name in _OIDC if name not in found]]
 
 
 def _is_accepted(name: str, value: str) -> bool:

@@ -88,3 +88,18 @@ def test_pem_and_pkcs12_stores_are_used_and_jks_stores_get_advice(tmp_path: Path
         read(tmp_path, f"ssl.truststore.location={jks}")
     with pytest.raises(InvalidConfig, match="keytool -importkeystore"):
         read(tmp_path, f"ssl.keystore.location={jks}")
+
+
+OAUTH = "security.protocol=SASL_SSL\nsasl.mechanism=OAUTHBEARER\n"
+JAVA_OAUTH = "sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;"
+
+
+@pytest.mark.parametrize("more", ["", JAVA_OAUTH])
+def test_oauthbearer_without_a_source_of_tokens_names_the_missing_properties(tmp_path: Path, more: str) -> None:
+    with pytest.raises(InvalidConfig, match=r"add sasl.oauthbearer.method=oidc, \S+endpoint.url, \S+client.secret to"):
+        read(tmp_path, f"{OAUTH}sasl.oauthbearer.client.id=copy\n{more}")
+
+
+@pytest.mark.parametrize("source", ["sasl.oauthbearer.method=oidc", "enable.sasl.oauthbearer.unsecure.jwt=true"])
+def test_oauthbearer_with_a_source_of_tokens_is_passed_on(tmp_path: Path, source: str) -> None:
+    assert len(read(tmp_path, OAUTH + source)) == 3

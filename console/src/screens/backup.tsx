@@ -7,9 +7,9 @@ import { Badge, Notice } from "../ui/page";
 /** A backup that is further behind than this is worth a colour. */
 const LATE_S = 30;
 
-function behind({ lag_s }: Backup): string {
-  return lag_s === 0 ? "up to date" : `${duration(Math.max(1, Math.round(lag_s)) * 1000)} behind`;
-}
+const lagOf = ({ lag_s }: Backup) => duration(Math.max(1, Math.round(lag_s)) * 1000);
+
+const behind = (backup: Backup) => (backup.lag_s === 0 ? "up to date" : `${lagOf(backup)} behind`);
 
 export function BackupFact({ backup }: { backup: Backup }) {
   if (backup.error !== null) return <Badge tone="warn" title={backup.url}>backup {backup.state}</Badge>;
@@ -20,9 +20,10 @@ export function BackupFact({ backup }: { backup: Backup }) {
 
 export function BackupProblem({ backup }: { backup: Backup }) {
   if (backup.error === null) return null;
+  const extent = backup.point_ms === null ? "has no known point to restore" : `is at least ${lagOf(backup)} behind`;
   return (
     <Notice tone="warn">
-      The backup to <span class="mono">{backup.url}</span> is not working, and is {behind(backup)}: {backup.error}
+      The backup to <span class="mono">{backup.url}</span> is not working, and {extent}: {backup.error}
     </Notice>
   );
 }

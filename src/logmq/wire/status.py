@@ -28,9 +28,10 @@ class BackupStatistics(Struct, frozen=True):
     `failing`, or `refused` if it belongs to another broker."""
     error: str | None
     lag_s: float
-    """What was stored up to this many seconds ago is in the backup; 0 if nothing has changed since."""
+    """What was stored up to this many seconds ago was uploaded; 0 if nothing has changed since. With an `error`, it
+    is at least the time since the backup last worked, and the store may have lost earlier uploads too."""
     point_ms: int | None
-    """The time of the newest point that can be restored; None if none is known."""
+    """The time of the newest point that can be restored; None if none is known, or the backup's directory is gone."""
     uploaded_bytes: int
     requests: int
     failed_requests: int

@@ -7,6 +7,7 @@ from tests.support.waiting import eventually
 
 from logmq.storage.local.backup.continuous import ContinuousBackup
 from logmq.storage.local.backup.ownership import Note
+from logmq.storage.objects.directory import DirectoryObjects
 
 
 @pytest.mark.slow
@@ -105,3 +106,24 @@ async def test_an_idle_broker_uploads_everything_again_if_its_backup_was_emptied
     await eventually(lambda: site.bucket.under("states/") and idle_backup.statistics().state == "ok")
     restored, outcome = await site.restore()
     assert (outcome.findings(), await restored.state()) == ([], await site.host.state())
+
+
+async def test_an_idle_backup_whose_directory_is_gone_has_a_lag_and_no_point(site, tmp_path):
+    folder = tmp_path / "backup"
+    config = replace(CONFIG, backup_interval_ms=1, drain_timeout_ms=0)
+    backup = ContinuousBackup(DirectoryObjects(folder), Note(site.host.disk), config, site.clock)
+    await backup.start(site.host.source)
+    await eventually(lambda: backup.statistics().state == "ok")
+
+    folder.rename(tmp_path / "elsewhere")
+    site.clock.ms += 61_000
+    await eventually(lambda: backup.statistics().state == "failing")
+    site.clock.ms += 5000
+    assert backup.statistics().lag_s >= 5
+    assert backup.statistics().point_ms is None
+
+    (tmp_path / "elsewhere").rename(folder)
+    await eventually(lambda: backup.statistics().state == "ok")
+    assert backup.statistics().lag_s == 0
+    assert backup.statistics().point_ms is not None
+    assert await backup.close()

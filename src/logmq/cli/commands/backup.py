@@ -92,8 +92,8 @@ def status(server: Address, url: str | None, output: OutputFormat) -> None:
         _print_facts(
             ("backup", found.url),
             ("state", f"{found.state}: {found.error}" if found.error else found.state),
-            ("behind", f"{found.lag_s:.1f} s"),
-            ("newest point", "none yet" if found.point_ms is None else time_and_age(found.point_ms)),
+            ("behind", f"at least {found.lag_s:.1f} s" if found.error else f"{found.lag_s:.1f} s"),
+            ("newest point", "none" if found.point_ms is None else time_and_age(found.point_ms)),
             ("uploaded", f"{found.uploaded_bytes:,} bytes since the start"),
             ("requests", f"{found.requests:,}, of which {found.failed_requests:,} failed"),
         )

@@ -31,6 +31,10 @@ class StoreFull(ServiceRefused):
     """The store has no space, or is at its quota. Reads and deletes may still work."""
 
 
+class StoreGone(ServiceTimeout):
+    """The store's directory was deleted or emptied, or its volume is not mounted."""
+
+
 class ObjectMissing(Exception):
     """The store itself says that there is no object of this name. It may still be restored later."""
 

@@ -17,7 +17,7 @@ from typing import BinaryIO
 from logmq.model import Octets
 from logmq.runtime.sources import uuid4
 from logmq.storage import system
-from logmq.storage.objects.contract import CLUSTER_MARK, ObjectMissing, TakeNames
+from logmq.storage.objects.contract import CLUSTER_MARK, ObjectMissing, StoreGone, TakeNames
 from logmq.storage.objects.errors import deleting, failure_of
 
 _MARK = ".logmq"
@@ -66,11 +66,11 @@ class DirectoryObjects:
         self._check_mark()
 
     def _check_mark(self) -> None:
-        """Check that the directory is still the store. Raises: OSError."""
+        """Check that the directory is still the store. Raises: StoreGone, OSError."""
         if (self._path / _MARK).exists():
             self._is_marked = True
         elif self._is_marked:
-            raise OSError(
+            raise StoreGone(
                 f"{self._path / _MARK} is gone: mount the volume again, or create this file if you have emptied the"
                 " directory on purpose"
             )

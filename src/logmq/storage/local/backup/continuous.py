@@ -29,7 +29,7 @@ from logmq.storage.local.files import Directory, SyncFailed
 from logmq.storage.local.inventory import inventory_of_backup
 from logmq.storage.local.names import BACKUP
 from logmq.storage.objects.connecting import directory_of
-from logmq.storage.objects.contract import Objects, ServiceRefused, ServiceTimeout, StoreFull
+from logmq.storage.objects.contract import Objects, ServiceRefused, ServiceTimeout, StoreFull, StoreGone
 from logmq.storage.objects.retrying import RetryingObjects
 from logmq.wire.status import BackupStatistics
 
@@ -73,6 +73,9 @@ class ContinuousBackup:
         """The newest point at the start."""
         self._restored = ""
         self._state, self._error = "starting", ""
+        self._worked_s = clock.monotonic()
+        """When the state was last found to be `ok`."""
+        self._is_gone = False
         self._warning_due_s = -inf
         self._check_due_s = inf
         self._source: Source | None = None
@@ -139,7 +142,7 @@ class ContinuousBackup:
             return True
         self._stopping.set()
         await asyncio.wait([self._task], timeout=max(1.0, self._config.drain_timeout_ms / 1000))
-        is_complete = not self.statistics().lag_s
+        is_complete = not self._unshipped_s() and not self._is_gone
         self._task.cancel()
         await asyncio.wait([self._task])
         if not is_complete:
@@ -154,8 +157,9 @@ class ContinuousBackup:
 
     def statistics(self) -> BackupStatistics:
         """How the backup is doing."""
-        now = self._covered if self._source is None else self._source.now()
-        lag_s = 0.0 if now.changes == self._covered.changes else now.time_s - self._covered.time_s
+        lag_s = self._unshipped_s()
+        if self._error:  # nothing confirms that the store still has what was uploaded
+            lag_s = max(lag_s, self._clock.monotonic() - self._worked_s)
         is_late = self._state == "ok" and lag_s > self._config.backup_interval_ms / 1000 + _LATE_S
         objects = self._objects
         return BackupStatistics(
@@ -163,11 +167,16 @@ class ContinuousBackup:
             state="behind" if is_late else self._state,
             error=self._error or None,
             lag_s=round(lag_s, 3),
-            point_ms=self._point_ms,
+            point_ms=None if self._is_gone else self._point_ms,
             uploaded_bytes=objects.uploaded_size,
             requests=objects.request_count,
             failed_requests=objects.failure_count,
         )
+
+    def _unshipped_s(self) -> float:
+        """For how long changes may have been waiting for their upload; 0 if there are none."""
+        now = self._covered if self._source is None else self._source.now()
+        return 0.0 if now.changes == self._covered.changes else now.time_s - self._covered.time_s
 
     # -- in the background -------------------------------------------------------------------------------------------
 
@@ -241,6 +250,8 @@ class ContinuousBackup:
         if self._error:
             _log.info("the backup works again", extra={"backup": self._url})
         self._state, self._error = "ok", ""
+        self._worked_s = self._clock.monotonic()
+        self._is_gone = False
         if self._source is not None:
             self._source.problems.clear(ProblemKind.BACKUP)
 
@@ -257,6 +268,7 @@ class ContinuousBackup:
     def _report(self, state: str, error: Exception) -> None:
         is_news = state == "refused" and self._state != state
         self._state, self._error = state, str(error) or repr(error)
+        self._is_gone |= isinstance(error, StoreGone)
         is_fenced = isinstance(error, Refused) and self._config.backup_fence  # a damaged backup stops no broker
         if is_fenced:
             self.refuse_writes(_FENCED)

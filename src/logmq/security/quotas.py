@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from logmq.config import Config
 from logmq.diagnostics.metrics import QuotaMetrics, ThrottleMetrics
-from logmq.errors import InvalidQuota
+from logmq.errors import InvalidQuota, shown
 from logmq.limits import QUOTA_RATE_MAX, QUOTA_USERS_MAX
 from logmq.runtime.clock import Clock
 from logmq.security.buckets import Bucket
@@ -131,7 +131,12 @@ class Quotas:
         for name, rate in change.items():
             if rate is not None and not 0 < rate <= QUOTA_RATE_MAX:
                 raise InvalidQuota.of_rate(name, rate)
-        if _key(principal) not in self._rows and len(self._rows) >= QUOTA_USERS_MAX:
+
+        if _key(principal) in self._rows:
+            return
+        if principal is not None and principal.has_stray_space and any(change.values()):
+            raise InvalidQuota(f"the user {shown(principal.name)} begins or ends with a space: remove the space")
+        if len(self._rows) >= QUOTA_USERS_MAX:
             raise InvalidQuota.too_many(QUOTA_USERS_MAX)
 
     def _apply(self) -> None:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from operator import attrgetter
 
-from logmq.errors import InvalidRule, RulesNotEnforced, StartupError, TooManyRules
+from logmq.errors import InvalidRule, RulesNotEnforced, StartupError, TooManyRules, shown
 from logmq.limits import ACL_CHANGES_AT_ONCE_MAX, ACL_COUNT_MAX
 from logmq.runtime.turns import in_turns
 from logmq.security.access_rules import Authorizer
@@ -45,19 +45,26 @@ class RuleStore:
 
         Up to `ACL_CHANGES_AT_ONCE_MAX` are added together, more in steps.
 
-        Raises: RulesNotEnforced, TooManyRules, Unavailable, DiskFull.
+        Raises: InvalidRule, RulesNotEnforced, TooManyRules, Unavailable, DiskFull.
         """
         if not self._is_wanted:
             raise RulesNotEnforced
         await self._refresh()
         async with self._lock:
             new = [rule for rule in dict.fromkeys(rules) if rule not in self._rules]
+            for rule in new:
+                self.check(rule)
             if len(self._rules) + len(new) > ACL_COUNT_MAX:
                 raise TooManyRules(ACL_COUNT_MAX)
             for some in _in_steps(new):
                 await self._meta.change_entries(RULE_KIND, {str(rule): "" for rule in some})
                 self._apply(some, ())
             return new
+
+    def check(self, rule: Rule) -> None:
+        """Check that a rule may be added. A stored rule stays valid whatever its user's name. Raises: InvalidRule."""
+        if rule.principal.has_stray_space and rule not in self._rules:
+            raise InvalidRule(f"the user {shown(rule.principal.name)} begins or ends with a space: remove the space")
 
     async def remove(self, filters: Iterable[RuleFilter]) -> list[list[Rule]]:
         """Remove the rules that each filter selects; returns them by filter. Durability and steps: as `add`."""

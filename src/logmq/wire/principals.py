@@ -15,6 +15,11 @@ class Principal(Struct, frozen=True):
         """Parse `User:alice`, or `alice` for short."""
         return cls(text.removeprefix(_KIND))
 
+    @property
+    def has_stray_space(self) -> bool:
+        """Whether the name begins or ends with a space, as no client's does. A certificate's subject escapes one."""
+        return self.name.startswith(" ") or (self.name.endswith(" ") and not self.name.endswith("\\ "))
+
     def __str__(self) -> str:
         """Kafka's notation: `User:alice`."""
         return f"{_KIND}{self.name}"

@@ -123,3 +123,16 @@ async def test_concurrent_changes_are_both_kept() -> None:
     quotas = await open_quotas(rows)
     await asyncio.gather(quotas.change({ALICE: {"produce": 100}}), quotas.change({ALICE: {"fetch": 200}}))
     assert quotas.own(ALICE) == (await open_quotas(rows)).own(ALICE) == Quota(100, 200)
+
+
+async def test_a_stray_space_in_a_users_name_is_refused_only_in_a_new_quota() -> None:
+    rows, spaced = EntriesInMemory(), Principal("alice ")
+    await rows.revise_entry("quota", str(spaced), lambda _: '{"fetch": 1}')
+    quotas = await open_quotas(rows)
+    await quotas.change({spaced: {"fetch": 2}, Principal("CN=Ada L"): {"fetch": 3}})
+    assert quotas.own(spaced) == Quota(fetch=2)
+
+    for _ in range(2):  # a removal can be repeated
+        await quotas.change({spaced: {"fetch": None}})
+    with pytest.raises(InvalidQuota, match="'alice ' begins or ends with a space"):
+        await quotas.change({spaced: {"fetch": 2}})

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import pytest
 from tests.support.security import no_refresh
 
-from logmq.errors import StartupError, TooManyRules, Unavailable
+from logmq.errors import InvalidRule, StartupError, TooManyRules, Unavailable
 from logmq.security.access_rules import AccessRules, Authorizer
 from logmq.security.rule_filter import EVERY_RULE, RuleFilter, exactly
 from logmq.security.rule_store import RuleStore
@@ -114,3 +114,19 @@ async def test_a_rule_of_another_version_stops_the_start() -> None:
     meta.kept["deny alice levitate topic:a *"] = ""
     with pytest.raises(StartupError, match="levitate"):
         await opened(meta)
+
+
+async def test_a_stray_space_in_a_users_name_is_refused_only_in_a_new_rule() -> None:
+    stored = parse_rule("allow alice%20 read topic:orders")
+    meta = KeptEntries()
+    meta.kept[str(stored)] = ""
+    store, _ = await opened(meta)
+    assert await store.add([stored]) == []
+    assert await store.remove([exactly(stored)]) == [[stored]]
+
+    for user in ("alice%20", "%20alice"):
+        with pytest.raises(InvalidRule, match="remove the space"):
+            await store.add([READ, parse_rule(f"allow {user} read topic:orders")])
+    assert meta.kept == {}
+    subjects = [parse_rule(f"allow {user} read topic:orders") for user in ("CN=Ada%20L", "CN=ada\\%20")]
+    assert await store.add(subjects) == subjects

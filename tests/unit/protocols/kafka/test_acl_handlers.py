@@ -69,6 +69,7 @@ async def test_rules_for_subjects_are_neither_shown_nor_deleted(root: AdminSessi
         {"resource_type": 1},
         {"resource_type": 6},
         {"resource_type": 100},
+        {"principal": "User:bob "},
         {"resource_name": ""},
         {"resource_name": "or*"},
         {"resource_name": "*", "resource_pattern_type": 4},

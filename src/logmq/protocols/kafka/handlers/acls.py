@@ -22,7 +22,7 @@ from logmq.protocols.kafka.items import SUCCESS, failure, too_many
 from logmq.protocols.kafka.messages import Fields
 from logmq.runtime.turns import Turns, in_turns
 from logmq.security.rule_filter import NameMatch, RuleFilter
-from logmq.security.rule_store import TURN_FILTER_COUNT
+from logmq.security.rule_store import TURN_FILTER_COUNT, RuleStore
 from logmq.wire.acl import Operation, Pattern, Permission, ResourceType, Rule, check_kind
 from logmq.wire.principals import Principal
 
@@ -78,7 +78,7 @@ async def create_acls(request: requests.CreateAcls, context: KafkaContext) -> Fi
     """
     await context.catch_up()
     creations: Sequence[requests.AclCreation] = request.creations
-    parsed = [_rule_or_error(creation) async for creation in in_turns(creations)]
+    parsed = [_rule_or_error(creation, context.security.rules) async for creation in in_turns(creations)]
     try:
         _check_enforced(context)
         context.access.require(Operation.ALTER, ResourceType.CLUSTER)
@@ -99,11 +99,13 @@ async def create_acls(request: requests.CreateAcls, context: KafkaContext) -> Fi
     )
 
 
-def _rule_or_error(creation: requests.AclCreation) -> Rule | LogMQError:
+def _rule_or_error(creation: requests.AclCreation, rules: RuleStore) -> Rule | LogMQError:
     try:
-        return _rule_of(creation)
+        rule = _rule_of(creation)
+        rules.check(rule)
     except LogMQError as error:
         return error
+    return rule
 
 
 def _create_response(results: list[Fields]) -> Fields:

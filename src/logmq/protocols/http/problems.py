@@ -14,6 +14,7 @@ from starlette.exceptions import HTTPException
 from starlette.responses import Response
 
 from logmq import errors
+from logmq.protocols.http.complaints import in_plain_words
 from logmq.wire.http import registry
 from logmq.wire.http.open_transactions import TRANSACTION_OPEN
 from logmq.wire.http.problems import Problem, RefusedReceipt
@@ -374,7 +375,7 @@ _LOGINS_RETRY_AFTER_S = 60
 _PATH = re.compile(r" - at `(?:key in )?\$?\.?([^`]*)`$")
 _NAME = re.compile(r"(?:unknown|missing required) field `([^`]*)`")
 _KINDS = {"Object contains unknown field": UnknownField, "Expected `object`": NotAnObject}
-"""By the start of msgspec's message. Its errors have no fields, so only `invalid_input` reads their text."""
+"""By the start of msgspec's message. Its errors have no fields, so `invalid_input` has to read their text."""
 
 
 def invalid_input(error: msgspec.ValidationError) -> InvalidInput:
@@ -384,4 +385,5 @@ def invalid_input(error: msgspec.ValidationError) -> InvalidInput:
     path = [match[1]] if match is not None else []
     field = ".".join(filter(None, [*path, *([name[1]] if name is not None else [])]))
     kind = next((kind for start, kind in _KINDS.items() if text.startswith(start)), InvalidInput)
-    return kind(text if match is None else text[: match.start()], field or None)
+    complaint = text if match is None else text[: match.start()]
+    return kind(in_plain_words(complaint, field), field or None)

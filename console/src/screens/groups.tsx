@@ -29,9 +29,16 @@ const COLUMNS: Column<GroupRow>[] = [
     name: "name",
     sortable: true,
     cell: (row) => (
-      <a class="name" href={link("groups", row.group)} tabIndex={-1}>
-        {row.group}
-      </a>
+      <>
+        <a class="name" href={link("groups", row.group)} tabIndex={-1}>
+          {row.group}
+        </a>
+        {row.has_losses && (
+          <Badge tone="warn" title="Messages were deleted before the group had read them">
+            lost messages
+          </Badge>
+        )}
+      </>
     ),
   },
   { title: "State", name: "state", sortable: true, cell: (row) => <StateBadge state={row.state} /> },

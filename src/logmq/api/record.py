@@ -155,6 +155,9 @@ class GroupPartitionInfo:
 
     `offset` is the committed offset, or None. `lag` is what remains to be read: messages, or bytes in a plain topic.
     `member` is the id of the member that reads the partition, or None.
+
+    `lost` is what was deleted before the group had read it, in the same unit. The lag does not include that amount.
+    What retention has deleted still counts for an hour after the group has moved past it.
     """
 
     topic: str
@@ -162,6 +165,7 @@ class GroupPartitionInfo:
     offset: int | None
     lag: int
     member: str | None
+    lost: int = 0
 
 
 @dataclass(frozen=True, slots=True)

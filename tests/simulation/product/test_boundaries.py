@@ -298,3 +298,15 @@ async def test_a_late_write_with_a_wrong_clock_is_reported_and_blocks_no_key(sim
     simulation.skip(2 * 3600)
     await history(topic, MOVING)
     assert "former partitions" not in str((await simulation.http("GET", "/broker")).json)
+
+
+@on_either_engine
+async def test_a_group_shows_what_was_deleted_before_it_had_read_it(simulation):
+    mq, topic = await created(simulation)
+    await mq.seek_group("old", "t", "earliest")
+    await send_all(topic, 0)
+    await mq.alter_topic("t", settings={"retention.ms": "1m"})
+    await asyncio.sleep(600)
+
+    partitions = (await mq.describe_group("old")).partitions
+    assert (sum(one.lag for one in partitions), sum(one.lost for one in partitions)) == (0, len(KEYS))

@@ -6,7 +6,7 @@ import { isMissing, Refusal } from "../../api/client";
 import { getQueuesOf } from "../../api/queues";
 import type { Group, GroupMember, GroupOffset, Queue } from "../../api/types";
 import { groupCommands } from "../../commands";
-import { ago, count, plural, timestamp } from "../../logic/format";
+import { ago, count, listed, plural, timestamp } from "../../logic/format";
 import { lagText, UPPER_BOUND } from "../../logic/lag";
 import { useResource } from "../../resource";
 import { go, link } from "../../router";
@@ -19,7 +19,7 @@ import { OpenTransactions } from "../open-transactions";
 import { QueueTable } from "../queue/queue-table";
 import { DeleteGroup } from "./delete-group";
 import { GroupSettings } from "./group-settings";
-import { lagShares, partitionLag } from "./partition-lag";
+import { lagShares, lostAmounts, partitionLag } from "./partition-lag";
 import { ResetOffsets } from "./reset-offsets";
 
 const REFRESH_MS = 2000;
@@ -38,6 +38,7 @@ export function GroupScreen({ name, tab }: { name: string; tab: string | undefin
   const inUse = group !== null && (group.members.length > 0 || group.queues.some((queue) => queue.worker_count > 0));
   const isShare = group?.type === "share";
   const queued = group?.queues.flatMap(({ topic, partitions }) => partitions.map(({ partition }) => ({ topic, partition }))) ?? [];
+  const lost = lostAmounts(group?.offsets ?? []);
   const partitions = isShare ? queued : (group?.offsets ?? []);
   return (
     <Page
@@ -51,8 +52,8 @@ export function GroupScreen({ name, tab }: { name: string; tab: string | undefin
             {group.operations.includes("delete") && (
               <Button icon="trash" label="Delete group" disabled={inUse} onClick={() => (deleting.value = true)} />
             )}
-            {group.operations.includes("read") && (
-              <Button disabled={inUse || partitions.length === 0} onClick={() => (resetting.value = true)}>
+            {group.operations.includes("read") && partitions.length > 0 && (
+              <Button disabled={inUse} onClick={() => (resetting.value = true)}>
                 Reset offsets…
               </Button>
             )}
@@ -70,6 +71,7 @@ export function GroupScreen({ name, tab }: { name: string; tab: string | undefin
       {group && !missing && (
         <>
           {group.damage !== null && <Notice tone="warn">Committed offsets may be lost or outdated, because {group.damage}.</Notice>}
+          {lost.length > 0 && <Notice tone="warn">The group has lost {listed(lost)}, deleted before the group had read them. The lag leaves them out.</Notice>}
           <OpenTransactions transactions={group.open_transactions} />
           {inUse && <Notice>The group has active {isShare ? "workers" : "members"}. Stop them before you reset its offsets or delete it.</Notice>}
           {(group.type !== "classic" || group.members.length === 0) && group.operations.includes("describe_configs") && (

@@ -159,7 +159,8 @@ class Admin:
         """A group's members and progress."""
         found = await self.call(f"describe group {name}", DESCRIBE_GROUP(group=group_name(name)))
         partitions = [
-            GroupPartitionInfo(one.topic, one.partition, one.offset, _lag(one), one.member_id) for one in found.offsets
+            GroupPartitionInfo(one.topic, one.partition, one.offset, _lag(one), one.member_id, one.lost)
+            for one in found.offsets
         ]
         return GroupInfo(name, found.state, [one.member_id for one in found.members], partitions)
 

@@ -1,7 +1,7 @@
 /** The console's pulse: looks at the broker each second, keeps the last minutes, and knows whether it is there. */
 
 import { batch, signal } from "@preact/signals";
-import { getBroker, getStatistics } from "./api/broker";
+import { getBroker, getStatistics, getWhoami } from "./api/broker";
 import { loginNeeded, Refusal, words } from "./api/client";
 import type { Broker, Statistics } from "./api/types";
 import { extended } from "./logic/history";
@@ -39,6 +39,10 @@ export async function watchBroker(): Promise<never> {
 async function lookAt(withBroker: boolean): Promise<boolean> {
   const signal = AbortSignal.timeout(TIMEOUT_MS);
   try {
+    if (hidden.peek() !== null && !(await mayLook(signal))) {
+      found();
+      return false;
+    }
     const [statistics, facts] = await Promise.all([getStatistics(signal), withBroker ? getBroker(signal) : null]);
     batch(() => {
       history.value = extended(history.value, statistics);
@@ -57,6 +61,11 @@ async function lookAt(withBroker: boolean): Promise<boolean> {
     } else lostSince.value ??= Date.now();
     return false;
   }
+}
+
+/** The broker writes each refusal into its audit log, but not this question. */
+async function mayLook(signal: AbortSignal): Promise<boolean> {
+  return (await getWhoami(signal)).operations.includes("describe");
 }
 
 function found(): void {

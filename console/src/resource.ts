@@ -2,7 +2,7 @@
 
 import { useSignal, type ReadonlySignal } from "@preact/signals";
 import { useCallback, useEffect, useRef } from "preact/hooks";
-import { isAbort, loginNeeded } from "./api/client";
+import { isAbort, isForbidden, loginNeeded } from "./api/client";
 import { lostSince, reconnects } from "./link";
 
 export interface Resource<T> {
@@ -16,6 +16,7 @@ export interface Resource<T> {
  * The answer of `load`, kept while the next one is on its way.
  *
  * It is asked for anew when `question` changes and, with `every_ms`, so often while the page is in sight.
+ * A request that the user may not make is not repeated, since it would fill the audit log.
  */
 export function useResource<T>(
   question: string,
@@ -51,6 +52,7 @@ export function useResource<T>(
   useEffect(() => {
     if (every_ms === undefined) return;
     const timer = setInterval(() => {
+      if (isForbidden(error.peek())) return;
       // An answer that takes longer than the interval would never arrive if it was asked for again.
       if (underWay.current === null && !document.hidden && lostSince.peek() === null && !loginNeeded.peek()) void reload();
     }, every_ms);

@@ -20,7 +20,7 @@ import type {
 /** Topics or groups that one answer may hold. */
 const PAGE_LENGTH = 10_000;
 
-export const getWhoami = () => call<Whoami>("/whoami");
+export const getWhoami = (signal?: AbortSignal) => call<Whoami>("/whoami", signal ? { signal } : {});
 
 export const postLogin = (login: Schemas["NewLogin"]) =>
   call<Whoami>(LOGIN, { method: "POST", body: login });

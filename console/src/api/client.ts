@@ -133,6 +133,11 @@ export function isMissing(error: unknown): boolean {
   return error instanceof Refusal && error.status === 404;
 }
 
+/** Whether the user lacks the right. The broker writes each such refusal into its audit log. */
+export function isForbidden(error: unknown): boolean {
+  return error instanceof Refusal && error.status === 403;
+}
+
 /** Whether the broker may have carried out the request although it failed: no answer came, or a proxy or the cluster gave up. */
 export function isOutcomeUnknown(error: unknown): boolean {
   return error instanceof Unreachable || (error instanceof Refusal && error.status >= 500 && error.status <= 504);

@@ -14,6 +14,14 @@ const ROOT = { Authorization: `Basic ${Buffer.from(`root:${PASSWORD}`).toString(
 const QUEUE = "/groups/tasks/queues/tasks.queue.default";
 const PAGE = readFileSync(join(REPOSITORY, "docs/running/security.md"), "utf8");
 
+const SCREENS = [
+  ...["", "topics", "groups", "groups/tasks", "groups/tasks/settings", "queues", "schedules", "schemas", "schemas/files-value", "settings", "cluster"],
+  ...["", "/partitions", "/groups", "/schedules", "/schemas", "/settings"].map((tab) => `topics/files${tab}`),
+  ...["", "/jobs", "/failures", "/workers"].map((tab) => `tasks${tab}`),
+  ...["", "/rules", "/quotas"].map((tab) => `access${tab}`),
+  "queues/tasks/tasks.queue.default/failed",
+].map((path) => `#/${path}`);
+
 const recipe = (heading: string, language: string) => PAGE.split(`# ${heading}\n`)[1]!.split("```" + language)[1]!.split("```")[0]!;
 
 let broker: Broker;
@@ -82,6 +90,45 @@ test("under a path, the console logs in, loads its screens, follows a topic and 
   await view.page.getByRole("button", { name: "Log out root" }).click();
   await view.page.getByRole("heading", { name: "Log in to LogMQ" }).waitFor();
   expect(await view.page.context().cookies()).toEqual([]);
+});
+
+test("under a path, every link and request of every screen stays below the path", async () => {
+  await broker.call("POST", "/topics/files/records", { key: "k", value: "the contents" }, ROOT);
+  await broker.call("POST", "/subjects/files-value/versions", { schema: '"string"' }, ROOT);
+  const view = await loggedIn("root");
+  const { page } = view;
+  const linksOutside = async () => {
+    const links = await page.locator("a[href], link[href], [src]").evaluateAll((all) => all.map((each) => (each as HTMLAnchorElement).href ?? (each as HTMLImageElement).src));
+    return links.filter((link) => !link.startsWith(`${url}/`) && !link.startsWith("data:"));
+  };
+  for (const hash of SCREENS) {
+    await view.goto(hash);
+    await page.locator("main .waiting").first().waitFor({ state: "detached" });
+    expect(await linksOutside(), hash).toEqual([]);
+  }
+
+  await view.goto("#/topics/files?search=contents");
+  await view.rows("Messages").click();
+  const [download] = await Promise.all([page.waitForEvent("download"), page.getByRole("link", { name: "Download value" }).click()]);
+  expect(await linksOutside()).toEqual([]);
+  expect(readFileSync(await download.path(), "utf8")).toBe("the contents");
+});
+
+test("an idle tab does not repeat a request that was refused, and shows the broker once the user may see it", async () => {
+  await broker.call("POST", "/users", { user: "guest", password: PASSWORD }, ROOT);
+  const view = await loggedIn("guest");
+  const { page } = view;
+  const refused: string[] = [];
+  page.on("response", (response) => response.status() === 403 && refused.push(response.url()));
+  await page.clock.install();
+  await view.goto("#/groups/tasks");
+  await page.getByRole("alert").waitFor();
+  for (let look = 0; look < 3; look += 1) await Promise.all([page.waitForResponse(/whoami|statistics/), page.clock.fastForward(10_000)]);
+  expect(refused.filter((each, index) => refused.indexOf(each) !== index)).toEqual([]);
+
+  const rule = { permission: "allow", principal: "User:guest", operation: "describe", resource_type: "cluster", resource_name: "kafka-cluster" };
+  await broker.call("POST", "/acls", { rules: [rule] }, ROOT);
+  await page.waitForResponse((response) => response.url().endsWith("/statistics") && response.ok());
 });
 
 test("under a path, the page of the API has its style, its links and its examples", async () => {

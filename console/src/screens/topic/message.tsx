@@ -4,7 +4,7 @@ import { useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useMemo } from "preact/hooks";
 import { getNewest, valuePath } from "../../api/broker";
-import { words } from "../../api/client";
+import { brokerUrl, words } from "../../api/client";
 import type { Header, Message, Payload, StreamRecord, Topic } from "../../api/types";
 import { decodedOf, problemOf } from "../../logic/decoded";
 import { ago, bytes, count, timestamp } from "../../logic/format";
@@ -57,7 +57,7 @@ export function Message({ topic, record, search, onDraft, onHistory, onOpen }: M
         {(isJson) => (
           <a
             class="button button-quiet button-icon"
-            href={valuePath(topic.name, record)}
+            href={brokerUrl() + valuePath(topic.name, record)}
             download={`${topic.name}-${record.partition}-${record.offset}${isJson ? ".json" : ""}`}
             aria-label="Download value"
             title="Download value"

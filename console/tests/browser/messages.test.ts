@@ -193,7 +193,7 @@ test("a search marks what it found, says how far it looked, and ends", async () 
   await page.getByText("No message contains this text.").waitFor();
   await page.getByRole("searchbox").fill("checkout");
   await page.keyboard.press("Enter");
-  await page.getByText(/^The first 1,000 that match/).waitFor();
+  await page.getByText(/^The newest 1,000 that match/).waitFor();
   expect(await view.complaints()).toEqual([]);
 });
 

@@ -111,12 +111,9 @@ function LiveWords({ state, shown, all, found }: LiveProps) {
 function SearchWords({ progress, found }: { progress: Extract<Status, { kind: "searching" }>["progress"]; found: number }) {
   return (
     <>
-      <progress
-        aria-label="Search"
-        {...(progress && progress.end_offset > 0 ? { value: progress.offset, max: progress.end_offset } : {})}
-      />
+      <progress aria-label="Search" {...(progress ? { value: progress.share } : {})} />
       <span>
-        {progress && `partition ${progress.partition}, ${plural(progress.scanned_records, "message")} searched, `}
+        {progress && `partition ${progress.partition}, ${plural(progress.scanned, "message")} searched, `}
         <b>{count(found)}</b> found
       </span>
     </>
@@ -124,10 +121,10 @@ function SearchWords({ progress, found }: { progress: Extract<Status, { kind: "s
 }
 
 function searchedWords(status: Extract<Status, { kind: "searched" }>, found: number, view: View): string {
-  const narrower = view.where ? "Continue from a later offset or time." : "Use a more specific search.";
+  const which = view.from === "latest" ? "newest" : "first";
   const undecoded = status.undecoded > 0 ? ` (${count(status.undecoded)} could not be decoded)` : "";
   const searched = `${plural(status.scanned, "message")} searched${undecoded}`;
-  if (status.limited) return `The first ${count(MATCHES_MAX)} that match, ${searched}. ${narrower}`;
+  if (status.limited) return `The ${which} ${count(MATCHES_MAX)} that match, ${searched}. For others, narrow the search, or start it from another time.`;
   if (status.cancelled) return `Cancelled: ${count(found)} found, ${searched}`;
   return `${count(found)} found, ${searched}`;
 }

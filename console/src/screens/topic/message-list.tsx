@@ -144,6 +144,7 @@ function NoMessages({ topic, feed, view }: Omit<ListProps, "open">) {
     return (
       <Empty icon="search" title={nothingFound(status.cancelled, view)}>
         <p class="mono">{view.where || view.search}</p>
+        {view.where && <p>Conditions concern the fields of values. To find a key or a header, search for its text alone.</p>}
         {(view.partition !== "" || !["latest", "earliest"].includes(view.from)) && <p>Only the chosen part of the topic was searched.</p>}
       </Empty>
     );

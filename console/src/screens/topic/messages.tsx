@@ -24,7 +24,7 @@ import { Message } from "./message";
 import { MessageList, messageKey, soughtIn } from "./message-list";
 import type { Draft } from "./produce";
 import { HistoryToolbar, Toolbar } from "./toolbar";
-import { queryOf, viewOf, type View } from "./view";
+import { partitionOf, queryOf, viewOf, type View } from "./view";
 
 interface MessagesProps {
   topic: Topic;
@@ -35,7 +35,7 @@ interface MessagesProps {
 }
 
 export function Messages({ topic, query, produced, onDraft }: MessagesProps) {
-  const view = useSignal(viewOf(query, topic));
+  const view = useSignal(viewOf(query));
   const refreshes = useSignal(0);
   const feed = useFeed(topic, view.value, refreshes.value);
   useNewMessages(topic, view.value, feed, produced, () => (refreshes.value += 1));
@@ -157,17 +157,17 @@ function exactValueOf(record: StreamRecord, json: string): unknown {
 
 function feedOf(topic: Topic, view: View): Feed {
   if (view.key) return historyFeed(topic.name, view.key);
-  const scope: Scope = { topic: topic.name, partition: view.partition === "" ? null : Number(view.partition) };
-  const from = view.from === "latest" || view.from === "live" ? "earliest" : startOf(view.from, topic, brokerNow());
+  const partition = partitionOf(view, topic);
+  const scope: Scope = { topic: topic.name, partition: partition === "" ? null : Number(partition) };
+  const from = view.from === "live" ? "latest" : startOf(view.from, topic, brokerNow());
   const condition = parseCondition(view.where);
   if (condition?.problem) return failedFeed(condition.problem);
   if (condition) {
-    const partitions = scope.partition === null ? topic.partitions.map(({ partition }) => partition) : [scope.partition];
     const accepts = (record: StreamRecord, json: string) => meets(exactValueOf(record, json), condition);
-    return searchFeed(topic.name, partitions, { text: textWithin(condition), parts: ["value"], from, accepts });
+    return searchFeed(scope, { text: textWithin(condition), parts: ["value"], from, accepts });
   }
-  if (view.search) return searchFeed(topic.name, [scope.partition], { text: view.search, parts: view.parts, from });
-  return view.from === "live" ? tailFeed(scope) : pagesFeed(scope, startOf(view.from, topic, brokerNow()));
+  if (view.search) return searchFeed(scope, { text: view.search, parts: view.parts, from });
+  return view.from === "live" ? tailFeed(scope) : pagesFeed(scope, from);
 }
 
 /** The request that returns the same messages; null where there is none. */

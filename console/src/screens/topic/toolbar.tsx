@@ -8,7 +8,7 @@ import { parseCondition } from "../../logic/condition";
 import { payloadPreview } from "../../logic/payload";
 import { readingOf, startOf } from "../../logic/time";
 import { Button, SearchBox, Segmented, Select } from "../../ui/controls";
-import { READERS_MAX, PARTS, type View } from "./view";
+import { coversAllPartitions, isSearch, partitionOf, PARTS, type View } from "./view";
 
 const KEY_LENGTH = 40;
 
@@ -63,8 +63,8 @@ export function Toolbar({ topic, view, onView, onRefresh }: ToolbarProps) {
       {many && (
         <Select
           label="Partition"
-          options={partitionOptions(topic)}
-          value={view.partition}
+          options={partitionOptions(topic, view)}
+          value={partitionOf(view, topic)}
           onChange={(partition) => onView({ ...view, partition })}
         />
       )}
@@ -81,7 +81,7 @@ export function Toolbar({ topic, view, onView, onRefresh }: ToolbarProps) {
         {condition && (
           <label class="check">
             <input type="checkbox" checked={!asText.value} onChange={(event) => (asText.value = !event.currentTarget.checked)} />
-            {condition.comparisons.length === 1 && !condition.problem ? `field ${condition.comparisons[0]!.path.join(".")}` : "condition"}
+            {condition.comparisons.length === 1 && !condition.problem ? `field ${condition.comparisons[0]!.path.join(".")}` : "condition"} in the value
           </label>
         )}
         {search.value !== "" && (!condition || asText.value) && <Parts view={view} onView={onView} plain={topic.format === "plain"} />}
@@ -96,7 +96,7 @@ export function Toolbar({ topic, view, onView, onRefresh }: ToolbarProps) {
           </p>
         )}
       </form>
-      <Button icon="refresh" label="Refresh" disabled={!isSearch(view) && view.from === "live"} onClick={onRefresh} />
+      <Button icon="refresh" label={view.from === "live" ? "Live needs no refresh" : "Refresh"} disabled={view.from === "live"} onClick={onRefresh} />
     </div>
   );
 }
@@ -187,13 +187,9 @@ function Parts({ view, onView, plain }: PartProps & { plain: boolean }) {
   );
 }
 
-function partitionOptions(topic: Topic): [string, string][] {
+function partitionOptions(topic: Topic, view: View): [string, string][] {
   const each = topic.partitions.map(({ partition }): [string, string] => [String(partition), `Partition ${partition}`]);
-  return topic.partitions.length > READERS_MAX ? each : [["", "All partitions"], ...each];
-}
-
-function isSearch(view: View): boolean {
-  return view.search !== "" || view.where !== "";
+  return coversAllPartitions(view, topic) ? [["", "All partitions"], ...each] : each;
 }
 
 function modeOf(from: string): Mode {

@@ -5,7 +5,7 @@ import type { Topic } from "../../api/types";
 export interface View {
   /** `latest`, `earliest`, `live`, an offset or a time as it was typed. */
   from: string;
-  /** A partition, or empty for all of them. */
+  /** A partition, or empty if none was chosen. See `partitionOf`. */
   partition: string;
   search: string;
   /** The parts of a message that are searched. */
@@ -19,16 +19,23 @@ export interface View {
 export const PARTS = ["key", "value", "headers"] as const;
 
 /** More partitions than this are not read side by side. */
-export const READERS_MAX = 64;
+const READERS_MAX = 64;
 
-export function viewOf(query: URLSearchParams, topic: Topic): View {
-  const many = topic.partitions.length > READERS_MAX;
+export const isSearch = (view: View) => view.search !== "" || view.where !== "";
+
+/** A search takes one partition after the other, so it has no limit. */
+export const coversAllPartitions = (view: View, topic: Topic) => isSearch(view) || topic.partitions.length <= READERS_MAX;
+
+/** The partition that is shown, or empty for all of them. */
+export const partitionOf = (view: View, topic: Topic) => view.partition || (coversAllPartitions(view, topic) ? "" : "0");
+
+export function viewOf(query: URLSearchParams): View {
   const parts = (query.get("in") ?? PARTS.join(",")).split(",").filter((part) => (PARTS as readonly string[]).includes(part));
-  const isSearch = query.get("search") || query.get("where");
+  const searches = query.get("search") || query.get("where");
   const from = query.get("from") ?? "latest";
   return {
-    from: from === "live" && isSearch ? "latest" : from,
-    partition: query.get("partition") ?? (many ? "0" : ""),
+    from: from === "live" && searches ? "latest" : from,
+    partition: query.get("partition") ?? "",
     search: query.get("search") ?? "",
     where: query.get("where") ?? "",
     key: query.get("key") ?? "",

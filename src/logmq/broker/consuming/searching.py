@@ -7,6 +7,7 @@ Many programs escape letters in JSON: `Garc\u00eda` is found as `García`.
 """
 
 import re
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 
@@ -103,7 +104,7 @@ def search(topic: TopicMetadata, chunk: Chunk, offset: int, until: int, text: Te
     count = 0
     next_offset = offset
     try:
-        for records, passed_count, next_offset in scan(chunk, offset, text):  # noqa: B007 - it is read below
+        for records, passed_count, next_offset in scan(chunk, offset, until, text):  # noqa: B007 - it is read below
             count += passed_count
             for record in records:
                 if record.offset < offset or record.offset >= until:
@@ -118,11 +119,12 @@ def search(topic: TopicMetadata, chunk: Chunk, offset: int, until: int, text: Te
     return Scanned(found, count, next_offset)
 
 
-def _frames(chunk: Chunk, offset: int, text: Text) -> Iterator[tuple[list[BatchRecord], int, int]]:
+def _frames(chunk: Chunk, offset: int, until: int, text: Text) -> Iterator[tuple[list[BatchRecord], int, int]]:
     """The frames that may match, how many were scanned, and the offset after them."""
     starts, end = frames.walk(chunk.data)
+    count = bisect_left(starts, until - chunk.first_offset)
     if not text.may_be_in(chunk.data):
-        yield [], len(starts), chunk.next_offset
+        yield [], count, chunk.next_offset
         return
     payloads = frames.cut(chunk.data, starts, end)
     records = [
@@ -130,25 +132,27 @@ def _frames(chunk: Chunk, offset: int, text: Text) -> Iterator[tuple[list[BatchR
         for start, payload in zip(starts, payloads, strict=True)
         if text.may_be_in(payload)
     ]
-    yield records, len(starts), chunk.next_offset
+    yield records, count, chunk.next_offset
 
 
-def _batches(chunk: Chunk, offset: int, text: Text) -> Iterator[tuple[list[BatchRecord], int, int]]:
+def _batches(chunk: Chunk, offset: int, until: int, text: Text) -> Iterator[tuple[list[BatchRecord], int, int]]:
     """For each batch, yield the records that may match, how many were scanned, and the offset after them."""
     size = 0
     for position, header in batches.headers(chunk.data):
         if header.next_offset <= offset:
             continue
+        if header.base_offset >= until:
+            break
         if size >= SHOWN_BATCH_SIZE_MAX:  # a compressed chunk may have gigabytes; the rest is for the next call
             return
         data = chunk.data[position : position + header.size]
-        is_partial = header.base_offset < offset  # its first records may even have been deleted
+        is_partial = header.base_offset < offset or header.next_offset > until  # its first records may even be deleted
         try:
             body = decompress(header.compression, data[batches.HEADER_SIZE :], DECOMPRESSED_SIZE_MAX)
             records = list(decode(data, DECOMPRESSED_SIZE_MAX)) if is_partial or text.may_be_in(body) else []
         except LogMQError as error:
             raise UnreadableBatch(header.base_offset, header.next_offset, str(error)) from error
         size += len(body)
-        count = sum(record.offset >= offset for record in records) if is_partial else header.record_count
+        count = sum(offset <= record.offset < until for record in records) if is_partial else header.record_count
         yield records, count, header.next_offset
     yield [], 0, max(offset, chunk.next_offset)

@@ -211,3 +211,16 @@ async def test_a_broker_that_stops_ends_searches(http: HttpStage, monkeypatch: p
         await http.post("t", {"value": "x" * 900})
     http.context.stopping.set()
     assert (await search_in(http, "t", query="hit"))[-1][1]["reason"] == "stopping"
+
+
+@pytest.mark.parametrize("format", [Format.BATCH, Format.PLAIN])
+@pytest.mark.parametrize("text", ["number", "absent"])
+async def test_adjacent_ranges_find_and_count_each_record_once(http: HttpStage, format: Format, text: str) -> None:
+    """The console searches backwards in such ranges, whose ends may lie within a batch or a frame."""
+    await http.broker.topics.create("t", format=format)
+    for _ in range(3):
+        await http.post("t", {"records": [{"value": f"number {n}"} for n in range(10)]})
+    ranges = [(0, 15), (15, 27), (27, 10_000)]
+    ends = [(await search_in(http, "t", query=text, offset=start, until=end))[-1][1] for start, end in ranges]
+    assert sum(end["scanned_records"] for end in ends) == 30
+    assert sum(end["matches"] for end in ends) == (30 if text == "number" else 0)

@@ -1,13 +1,13 @@
 /** Where the messages on the screen come from: pages of the log, a live tail, or a search. */
 
 import { signal, type ReadonlySignal } from "@preact/signals";
-import type { SearchProgress, StreamRecord } from "../../../api/types";
+import type { StreamRecord } from "../../../api/types";
 
 export type Status =
   | { kind: "loading" }
   | { kind: "page"; atEnd: boolean; full: boolean }
   | { kind: "live"; state: "on" | "paused" | "waiting"; shown: number; all: number }
-  | { kind: "searching"; progress: SearchProgress | null }
+  | { kind: "searching"; progress: { partition: number; scanned: number; share: number } | null }
   | { kind: "searched"; scanned: number; undecoded: number; limited: boolean; cancelled: boolean }
   | { kind: "failed"; error: unknown };
 

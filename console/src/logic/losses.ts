@@ -1,4 +1,4 @@
-/** What a change of a setting would delete, in words. Each amount is an upper bound. */
+/** What a change of a setting would delete, in words. The amount of a `Loss` is an upper bound. */
 
 import { hiddenIn } from "../api/broker";
 import type { Counted, QueueRow, Topic, TopicRow } from "../api/types";
@@ -18,9 +18,17 @@ export interface Loss {
   amount: string;
 }
 
+/** What a change deletes at once. */
+export interface Forecast {
+  /** Such as `3 of 25 messages`; null for nothing. */
+  amount: string | null;
+  /** Such as `billing would lose 3 messages`, for each group that has not read it all; null if that is not known. */
+  unread: string[] | null;
+}
+
 const isLowered = ({ name, before, after }: SettingChange) => limitOf(name, after) < limitOf(name, before);
 
-const settingOf = (topic: Topic, name: string) => topic.settings.find((each) => each.name === name)?.value ?? "";
+export const settingOf = (topic: Topic, name: string) => topic.settings.find((each) => each.name === name)?.value ?? "";
 
 /** What retention deletes from a topic, such as `the messages older than 7d`. Empty if it deletes nothing. */
 export function retentionOf(topic: Topic, policy = settingOf(topic, "cleanup.policy")): string {

@@ -38,7 +38,8 @@ export function CreateTopic({ name: proposed = "", onClose }: CreateProps) {
     <FormDialog
       title="Create a topic"
       action="Create"
-      disabled={!isTopicName(name.value) || retentionProblem !== null}
+      disabled={wrongName || retentionProblem !== null}
+      missing={name.value === "" && "Enter a name."}
       submit={create}
       done={`Topic ${created} created`}
       fields={["name", "partitions", "retention.ms"]}

@@ -30,7 +30,8 @@ export function DeleteDialog({ what, name, amount = null, remove, done, onDelete
       title={`Delete the ${what}?`}
       action={`Delete ${what}`}
       danger
-      disabled={text.value !== name || changed.needsConsent}
+      disabled={text.value === "" || changed.needsConsent}
+      missing={text.value !== "" && text.value !== name && "The name does not match yet."}
       submit={() => remove(name)}
       done={done}
       isUnrepeatable

@@ -23,8 +23,10 @@ interface Props<T> {
   /** What the button says that does nothing, where "Cancel" would be ambiguous. */
   dismiss?: string;
   danger?: boolean;
-  /** Whether something is still missing. */
+  /** Disables the button for a reason that the dialog's content shows, such as a field's error. */
   disabled?: boolean;
+  /** What the user still has to do. It disables the button, and is shown beside it. */
+  missing?: string | false;
   /** Its error stays in the dialog, in words. */
   submit: () => Promise<T>;
   /** Null keeps the dialog open, as after a preview. */
@@ -48,7 +50,7 @@ interface Props<T> {
 export function FormDialog<T>(props: Props<T>) {
   const { title, action, submit, done, onDone, onClose, children } = props;
   const { run, isBusy, failure, problem, isUnknown, isShown } = useAction(props.ifUnknown);
-  const disabled = props.disabled || isBusy || (isUnknown && props.isUnrepeatable);
+  const disabled = props.disabled || !!props.missing || isBusy || (isUnknown && props.isUnrepeatable);
 
   const act = async () => {
     const result = await submit();
@@ -71,6 +73,7 @@ export function FormDialog<T>(props: Props<T>) {
       actions={
         <>
           {isBusy ? <Working progress={props.progress ?? null} /> : props.instead && <div class="dialog-instead">{props.instead}</div>}
+          {props.missing && <Missing text={props.missing} />}
           <Button onClick={onClose}>{isBusy || isUnknown ? "Close" : (props.dismiss ?? "Cancel")}</Button>
           <Button look={props.danger ? "danger" : "primary"} type="submit" disabled={disabled}>
             {action}
@@ -82,6 +85,11 @@ export function FormDialog<T>(props: Props<T>) {
       {problem && !props.fields?.some(errorOf) && <Failure text={problem} />}
     </Dialog>
   );
+}
+
+/** Why the button beside it is disabled. */
+export function Missing({ text }: { text: string }) {
+  return <p class="result quiet">{text}</p>;
 }
 
 /** Shows that a request is under way, from its first second on. */

@@ -2,12 +2,12 @@
 
 import { useSignal } from "@preact/signals";
 import type { GroupSetting, TopicSetting } from "../api/types";
-import type { Loss, SettingChange } from "../logic/losses";
+import type { Forecast, Loss, SettingChange } from "../logic/losses";
 import { quantityProblem } from "../logic/quantities";
-import { useChangedAmount } from "./changed-amount";
+import { ConfirmChange } from "./confirm-change";
 import { Button, TextField } from "./controls";
 import { FormDialog } from "./form-dialog";
-import { Badge, Notice } from "./page";
+import { Badge } from "./page";
 
 type Setting = TopicSetting | GroupSetting;
 
@@ -21,6 +21,8 @@ interface ListProps {
   mayChange: boolean;
   /** What a change would delete, or null. The user is then asked first. */
   lossOf: (change: SettingChange) => Loss | null;
+  /** What such a change would delete at once, if the broker can tell that. */
+  forecastOf?: (change: SettingChange, signal: AbortSignal) => Promise<Forecast | null>;
   /** Null resets the setting. */
   save: (name: string, value: string | null) => Promise<unknown>;
   onChange: () => void;
@@ -57,52 +59,40 @@ export function SettingList(props: ListProps) {
 /** The broker shows some sizes as a number of bytes, which the field would refuse. */
 const withUnit = ({ name, value }: Setting) => (name.endsWith(".bytes") && /^[1-9]\d*$/.test(value) ? `${value}B` : value);
 
-function EditSetting({ setting, fallback, lossOf, save, onChange, onClose }: ListProps & { setting: Setting; onClose: () => void }) {
+function EditSetting({ setting, fallback, lossOf, forecastOf, save, onChange, onClose }: ListProps & { setting: Setting; onClose: () => void }) {
   const { name } = setting;
   const text = useSignal(withUnit(setting));
   /** The value, or null for a reset, about which the dialog asks. */
   const asking = useSignal<{ value: string | null } | null>(null);
-  const lossBy = (value: string | null) => lossOf({ name, before: setting.value, after: value ?? setting.default ?? setting.value });
+  const changeTo = (value: string | null) => ({ name, before: setting.value, after: value ?? setting.default ?? setting.value });
   const apply = async (value: string | null) => {
     await save(name, value);
     return value === null ? `${name} was ${isOfQueue(name) ? "removed" : `reset to the ${fallback}`}` : `${name} is ${value} now`;
   };
   const reset = isOfQueue(name) ? "Remove" : "Reset to default";
-  const loss = asking.value && lossBy(asking.value.value);
-  const changed = useChangedAmount(loss?.amount ?? null);
 
   if (asking.value) {
     const { value } = asking.value;
     const after = value ?? (isOfQueue(name) ? "the limit of the group" : `the ${fallback}${setting.default ? `, ${setting.default}` : ""}`);
+    const change = changeTo(value);
     return (
-      <FormDialog
-        key="question"
-        title={`Change ${name}?`}
-        action={loss ? "Change and delete" : value === null ? reset : "Change"}
-        danger={loss !== null}
-        disabled={changed.needsConsent}
+      <ConfirmChange
+        name={name}
+        summary={`From ${setting.value} to ${after}.`}
+        action={value === null ? reset : "Change"}
+        loss={lossOf(change)}
+        forecast={async (signal) => (await forecastOf?.(change, signal)) ?? null}
         submit={() => apply(value)}
-        done={(report) => report}
         onDone={onChange}
         onClose={onClose}
-      >
-        <p>
-          From {setting.value} to {after}.
-        </p>
-        {loss && (
-          <Notice tone="warn">
-            {loss.effect} That may be {loss.amount}. This cannot be undone.
-          </Notice>
-        )}
-        {changed.notice}
-      </FormDialog>
+      />
     );
   }
 
   const value = text.value.trim();
   const problem = quantityProblem(name, value);
   const submit = async () => {
-    if (lossBy(value) === null) return apply(value);
+    if (lossOf(changeTo(value)) === null) return apply(value);
     asking.value = { value };
     return null;
   };
@@ -110,7 +100,8 @@ function EditSetting({ setting, fallback, lossOf, save, onChange, onClose }: Lis
     <FormDialog
       title={name}
       action="Change"
-      disabled={value === "" || problem !== null}
+      disabled={problem !== null}
+      missing={value === "" && "Enter a value."}
       submit={submit}
       done={(report) => report}
       onDone={onChange}

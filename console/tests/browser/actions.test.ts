@@ -53,9 +53,9 @@ test("a retention needs a unit, and a shorter one says what it deletes before it
   }
   await dialog.getByLabel("Value").fill("7 days");
   await dialog.getByRole("button", { name: "Change" }).dblclick();
-  await dialog.getByText("delete the messages older than 7 days. That may be up to 25 messages").waitFor();
+  await dialog.getByText("delete the messages older than 7 days. At present there are none.").waitFor();
   expect([await settingOf("kept", "retention.ms"), await view.complaints()]).toEqual(["30d", []]);
-  await click(view, "Change and delete");
+  await dialog.getByRole("button", { name: "Change", exact: true }).click();
   await expect.poll(() => settingOf("kept", "retention.ms")).toBe("7d");
 
   await edit(view, "retention.bytes");
@@ -76,7 +76,7 @@ test("a reset to the default, compaction and a group's retention say what they d
   };
   await edit(view, "retention.ms");
   await click(view, "Reset to default…");
-  await dialog.getByText("delete the messages older than 400d. That may be up to 3 messages").waitFor();
+  await dialog.getByText("delete the messages older than 400d. At present there are none.").waitFor();
   await click(view, "Cancel");
   await change("cleanup.policy", "compact", "each message whose key has a newer message. That may be up to 3 messages");
   expect([await settingOf("forever", "retention.ms"), await settingOf("forever", "cleanup.policy")]).toEqual(["none", "delete"]);
@@ -257,10 +257,10 @@ test("a deletion that cannot spare later data points out that its amount has cha
   await dialog.getByLabel("to confirm").fill(queue.topic);
   await grow("Delete topic", /from 3 messages .* to 13 messages/);
 
-  await edit(view, "retention.ms");
-  await dialog.getByLabel("Value").fill("1h");
+  await edit(view, "retention.bytes");
+  await dialog.getByLabel("Value").fill("1B");
   await page.keyboard.press("Enter");
-  await grow("Change and delete", /from up to 13 messages .* to up to 23 messages/);
+  await grow("Change and delete", /from about 13 of 13 messages to about 23 of 23 messages/);
 
   await view.goto("#/groups/swelling");
   await click(view, "Delete group");

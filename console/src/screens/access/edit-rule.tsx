@@ -45,7 +45,8 @@ export function EditRule({ rule, onDone, onRemove, onClose }: EditProps) {
     <FormDialog
       title={rule ? "Change the rule" : "Add a rule"}
       action={rule ? "Change" : "Add"}
-      disabled={!complete || isOld(next)}
+      disabled={!complete}
+      missing={isOld(next) && "Nothing is changed yet."}
       submit={submit}
       done={rule ? "Rule changed" : "Rule added"}
       onDone={onDone}

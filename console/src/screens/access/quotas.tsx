@@ -84,7 +84,8 @@ function EditQuota({ quota, ...props }: EditProps) {
       {...props}
       title={isNew ? "Add a quota" : `Quota of ${name}`}
       action={isNew ? "Add" : isEmpty ? "Remove the quota" : "Change"}
-      disabled={name === "" || (isNew && isEmpty) || isWrong(produce.value) || isWrong(fetch.value)}
+      disabled={isWrong(produce.value) || isWrong(fetch.value)}
+      missing={name === "" ? "Enter a user." : isNew && isEmpty && "Enter at least one rate."}
       submit={submit}
       done={`Quota of ${name} ${isNew ? "added" : isEmpty ? "removed" : "changed"}`}
     >

@@ -83,7 +83,7 @@ function CreateUser(props: AskingProps) {
       {...props}
       title="Add a user"
       action="Add"
-      disabled={user.value === "" || password.value === ""}
+      missing={user.value === "" ? "Enter a name." : password.value === "" && "Enter a password."}
       submit={() => createUser({ user: user.value, password: password.value, superuser: superuser.value })}
       done={`User ${user} added`}
     >
@@ -112,7 +112,7 @@ export function ChangeUser({ name, onDelete, onClose }: ChangeProps) {
     <FormDialog
       title={name}
       action="Change password"
-      disabled={password.value === ""}
+      missing={password.value === "" && "Enter a password."}
       submit={() => changePassword(name, password.value)}
       done={`Password of ${name} changed`}
       onDone={() => undefined}

@@ -82,7 +82,8 @@ export function ResetOffsets({ group, hasQueues, partitions, onReset, onClose }:
       look="wide"
       action={preview ? `Reset ${plural(preview.moves.length, "offset")}` : "Preview"}
       danger={preview !== null}
-      disabled={preview ? preview.moves.length === 0 : to === null}
+      disabled={preview?.moves.length === 0}
+      missing={to === null && (target === "time" ? "Enter a time." : "Enter an offset, such as 1200.")}
       submit={() => (preview ? reset(preview) : look())}
       done={(report) => report}
       ifUnknown={preview ? "The offsets may have been reset anyway, so check before you try again." : "Nothing was changed."}

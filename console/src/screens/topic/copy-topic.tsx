@@ -16,6 +16,7 @@ import { useAction } from "../../ui/action";
 import { Button, Segmented, TextField } from "../../ui/controls";
 import { Dialog } from "../../ui/dialog";
 import { Failure } from "../../ui/failure";
+import { Missing } from "../../ui/form-dialog";
 import { Notice } from "../../ui/page";
 import { say, warn } from "../../ui/toast";
 
@@ -81,6 +82,7 @@ export function CopyTopic({ topic, onClose }: { topic: Topic; onClose: () => voi
           </>
         ) : (
           <>
+            {form.to === "" && <Missing text="Enter a topic." />}
             <Button onClick={onClose}>{failure === null ? "Cancel" : "Close"}</Button>
             <Button look="primary" type="submit" disabled={!isComplete}>
               Copy

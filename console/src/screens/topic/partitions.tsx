@@ -99,7 +99,7 @@ function AddPartitions({ topic, onChange, onClose }: AddProps) {
     <FormDialog
       title="Add partitions"
       action="Add"
-      disabled={!(Number(wanted.value) > now)}
+      missing={!(Number(wanted.value) > now) && `Enter a number above ${now}.`}
       submit={() => changeTopic(topic.name, { partitions: Number(wanted.value) })}
       done={`${topic.name} has ${plural(Number(wanted.value), "partition")}`}
       onDone={onChange}

@@ -5,6 +5,7 @@ which a task uses pydantic too. Unlike the JSON of a task, that of an event has 
 """
 
 from contextlib import suppress
+from dataclasses import is_dataclass
 from decimal import Decimal
 from typing import Any
 
@@ -23,10 +24,13 @@ from logmq.api.codec.conversions import Conversions
 from logmq.api.codec.json_values import (
     BEYOND_MSGSPEC,
     Decoder,
+    Encoder,
     UnencodableError,
     ValueChecks,
     encode_json,
+    is_model,
     json_decoder,
+    model_encoder,
 )
 
 
@@ -57,7 +61,16 @@ def event_conversions(kind: Any, name: str, *, allows_text: bool = False) -> Con
 
     if (pydantic := pydantic_for(plain_kind, has_msgspec=True)) is not None:
         return _WithPydantic(checks, decode, pydantic).conversions()
-    return Conversions(checks.exact_type, checks.accepted, encode_json, decode, checks.refuse_loss)
+    return Conversions(checks.exact_type, checks.accepted, _encoder_for(plain_kind), decode, checks.refuse_loss)
+
+
+def _encoder_for(kind: Any) -> Encoder:
+    """A function with the results of `encode_json`. If the type is a model, its values skip the way through msgspec."""
+    is_known_to_msgspec = is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")  # as a model may be by inheritance
+    if is_known_to_msgspec or not is_model(kind):
+        return encode_json
+    encode_model = model_encoder(kind, by_alias=True)
+    return lambda value: encode_model(value) if type(value) is kind else encode_json(value)
 
 
 def _is_decimal_or_text(kind: Any) -> bool:

@@ -17,7 +17,7 @@ import msgspec
 from msgspec import inspect
 
 from logmq.api.codec.json_losses import Loss, fields_of, find_loss, is_plain, is_secret
-from logmq.api.codec.plans import PlanCache, generic_origin
+from logmq.api.codec.plans import PlanCache, generic_origin, overrides
 from logmq.values.arguments import checked, native
 
 type Encoder = Callable[[Any], bytes]
@@ -117,9 +117,23 @@ def as_shown(value: Any) -> Any:
     return value
 
 
+def _model_decoder(kind: Any) -> Decoder:
+    """A function that decodes a pydantic model. It skips pydantic's method, which only adds time."""
+    if overrides(kind, "model_validate_json"):
+        return kind.model_validate_json  # type: ignore[no-any-return]
+
+    def decode(stored: bytes) -> Any:
+        return kind.__pydantic_validator__.validate_json(stored)  # looked up each time, since a rebuild replaces it
+
+    return decode
+
+
+_MODEL_DECODERS = PlanCache(_model_decoder)
+
+
 def _pydantic_decoder(kind: Any) -> Decoder:
     if is_model(kind):
-        return kind.model_validate_json  # type: ignore[no-any-return]
+        return _MODEL_DECODERS[kind]
 
     from pydantic import TypeAdapter  # noqa: PLC0415 - the program has imported it already
 
@@ -155,7 +169,9 @@ def dump_options(model: Any) -> dict[str, Any]:
 def model_encoder(kind: Any, **dumping: Any) -> Encoder:
     """A function that encodes the instances of a pydantic model. `dumping` are options for pydantic."""
     options = dump_options(kind) | dumping
-    return lambda model: model.model_dump_json(**options).encode()
+    if overrides(kind, "model_dump_json"):
+        return lambda model: model.model_dump_json(**options).encode()
+    return lambda model: model.__pydantic_serializer__.to_json(model, **options)  # the method would double the time
 
 
 def json_encoder(new_model_encoder: Callable[..., Encoder] = model_encoder, **dumping: Any) -> Encoder:

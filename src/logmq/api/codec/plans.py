@@ -74,6 +74,12 @@ def generic_origin(kind: Any) -> Any:
     return getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
 
 
+def overrides(model: type, *methods: str) -> bool:
+    """Whether a model has its own version of any of these methods of pydantic."""
+    own_classes = [base for base in model.__mro__ if base is not object and base.__module__ != "pydantic.main"]
+    return any(name in vars(base) for base in own_classes for name in methods)
+
+
 def _getter(names: tuple[str, ...]) -> Callable[[object], Iterable[Any]]:
     if len(names) > 1:  # only then does it return a tuple
         return attrgetter(*names)

@@ -23,13 +23,13 @@ from logmq.api.codec.annotated.schemas import (
     is_node,
     node_name,
     nodes_in,
-    overrides,
     pydantic,
     takes,
 )
 from logmq.api.codec.annotated.unset.marked_json import decode_exactly
 from logmq.api.codec.json_losses import is_equal, values_in
 from logmq.api.codec.json_values import Decoder, Encoder, dump_options, is_model, model_encoder
+from logmq.api.codec.plans import overrides
 
 _MODELS_MAX = 1024
 

@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Any
 
 from logmq.api.codec.json_values import is_model
-from logmq.api.codec.plans import ClassPlan, PlanCache, plan_of
+from logmq.api.codec.plans import ClassPlan, PlanCache, overrides, plan_of
 from logmq.values.signatures import signature_of
 
 type Node = dict[str, Any]
@@ -78,12 +78,6 @@ def takes(function: Callable[..., object], *options: str) -> bool:
     except TypeError, ValueError:  # the latter if it has no signature
         return False
     return True
-
-
-def overrides(model: type, *methods: str) -> bool:
-    """Whether a model has its own version of any of these methods of pydantic."""
-    own_classes = set(model.__mro__) - set(pydantic().BaseModel.__mro__)
-    return any(name in vars(base) for base in own_classes for name in methods)
 
 
 def is_from_pydantic(error: BaseException) -> bool:

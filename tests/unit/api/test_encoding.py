@@ -91,7 +91,8 @@ def test_a_bad_batch_is_an_error_that_says_where_to_continue() -> None:
     with pytest.raises(Damaged, match="next readable offset is 8"):
         list(decode_batches(good[:-3] + b"ue\x01", (), SOURCE))
     place = {"base_offset": 7, "last_offset_delta": 0, "record_count": 1, "base_timestamp_ms": 0, "max_timestamp_ms": 0}
-    for body in (b"\xff" * 9, good[61:-2], good[61:] + b"\x00"):
+    huge_key = good[61:65] + b"\xfe" + b"\xff" * 8 + b"\x7f"
+    for body in (b"\xff" * 9, good[61:-2], good[61:] + b"\x00", huge_key):
         with pytest.raises(UnreadableBatch, match="next readable offset is 8"):
             list(decode_batches(batch_of(body=body, **place), (), SOURCE))
 

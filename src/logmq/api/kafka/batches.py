@@ -5,6 +5,7 @@ Every message passes through here, so both directions avoid a Python call per re
 
 from collections.abc import Iterator, Sequence
 from functools import cache
+from io import BytesIO
 from typing import Any, NamedTuple
 
 from logmq.api.record import Record
@@ -164,7 +165,7 @@ def records_of(data: bytes, position: int, header: BatchHeader, source: RecordOr
     body = data[position + HEADER_SIZE : position + header.size]
     try:
         records = _records_in(decompress(header.compression, body, DECOMPRESSED_SIZE_MAX), header, source)
-    except (LogMQError, IndexError) as error:
+    except (LogMQError, IndexError, OverflowError) as error:
         raise UnreadableBatch(header.base_offset, header.next_offset, str(error)) from error
     if header.attributes & LOG_APPEND_TIME or header.base_timestamp_ms < 0:
         for record in records:
@@ -199,70 +200,65 @@ def _ends_frame(record: Record[Any], start: int) -> bool:
     return record.next_offset - start == frames.HEADER_SIZE + len(record.value)
 
 
-def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:  # noqa: PLR0912, PLR0915
-    """The records of an uncompressed batch. Varints of one and two bytes, which most are, are decoded in line."""
+def _records_in(body: bytes, header: BatchHeader, source: RecordOrigin) -> list[Record[Any]]:  # noqa: PLR0912
+    """The records of an uncompressed batch. Varints of one and two bytes, which most are, are decoded in line.
+
+    A stream keeps the position, since Python would allocate a number for each step.
+    """
     topic, partition, cursor_id, _ = source
     base_offset = header.base_offset
     base_ms = header.base_timestamp_ms
     records: list[Record[Any]] = []
-    at = 0
+    stream = BytesIO(body)
+    read = stream.read
     time_byte = -1  # the last time delta, if that had one byte
     time_ms = base_ms
     for _ in range(header.record_count):
-        while body[at] >= 0x80:  # the record's size
-            at += 1
-        if (number := body[at + 2]) == time_byte:  # after the attributes
-            at += 3
-        elif number < 0x80 and not number & 1:
-            time_byte = number
-            time_ms = base_ms + _LOW[number]
-            at += 3
-        else:
-            time_byte = -1
-            number, at = varint_at(body, at + 2)
-            time_ms = base_ms + number
+        while read(1)[0] >= 0x80:  # the record's size
+            pass
+        if (number := read(2)[1]) != time_byte:  # after the attributes
+            if number < 0x80 and not number & 1:
+                time_byte = number
+                time_ms = base_ms + _LOW[number]
+            else:
+                time_byte = -1
+                time_ms = base_ms + _varint_in(stream, body, 1)
 
-        if (number := body[at]) < 0x80:
+        if (number := read(1)[0]) < 0x80:
             offset = base_offset + _LOW[number]
-            at += 1
-        elif (high := body[at + 1]) < 0x80:
+        elif (high := read(1)[0]) < 0x80:
             offset = base_offset + (_LOW[number] + _HIGH[high])
-            at += 2
         else:
-            number, at = varint_at(body, at)
-            offset = base_offset + number
+            offset = base_offset + _varint_in(stream, body, 2)
 
-        if (number := body[at]) == 1:
+        if (number := read(1)[0]) == 1:
             key = None
-            at += 1
+        elif number < 0x80:
+            key = read(_LOW[number])
         else:
-            if number < 0x80:
-                number = _LOW[number]
-                at += 1
-            else:
-                number, at = varint_at(body, at)
-            key = body[at : (at := at + number)]
+            key = read(_varint_in(stream, body, 1))
 
-        if (number := body[at]) == 1:
+        if (number := read(1)[0]) == 1:
             value = None
-            at += 1
+        elif number < 0x80:
+            value = read(_LOW[number])
+        elif (high := read(1)[0]) < 0x80:
+            value = read(_LOW[number] + _HIGH[high])
         else:
-            if number < 0x80:
-                number = _LOW[number]
-                at += 1
-            elif (high := body[at + 1]) < 0x80:
-                number = _LOW[number] + _HIGH[high]
-                at += 2
-            else:
-                number, at = varint_at(body, at)
-            value = body[at : (at := at + number)]
+            value = read(_varint_in(stream, body, 2))
 
-        if body[at]:
-            pairs, at = headers_at(body, at, len(body))
-        else:
-            pairs = ()
-            at += 1
+        pairs: tuple[tuple[str, bytes | None], ...] = ()
+        if read(1)[0]:
+            pairs, end = headers_at(body, stream.tell() - 1, len(body))
+            stream.seek(end)
         records.append(Record(topic, partition, offset, value, key, pairs, time_ms, offset + 1, cursor_id))
-    if at != len(body):
+    if stream.tell() != len(body):
         raise MalformedRecord("the records are longer or shorter than their batch")
     return records
+
+
+def _varint_in(stream: BytesIO, body: bytes, read_size: int) -> int:
+    """Finish the varint of which `read_size` bytes have been read from a stream over `body`."""
+    number, end = varint_at(body, stream.tell() - read_size)
+    stream.seek(end)
+    return number

@@ -9,6 +9,7 @@ import struct
 from array import array
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import lru_cache
 from itertools import filterfalse
 
@@ -50,9 +51,12 @@ class _Cache:
             return _hashed(keys, *self._layout)
 
         known = self._partitions
-        if new := list(set(filterfalse(known.__contains__, keys))):
-            known.update(zip(new, _hashed(new, *self._layout), strict=True))
-            self._size += sum(map(len, new)) + len(new) * _CACHED_KEY_OVERHEAD
+        with suppress(KeyError):
+            return list(map(known.__getitem__, keys))
+
+        new = list(set(filterfalse(known.__contains__, keys)))
+        known.update(zip(new, _hashed(new, *self._layout), strict=True))
+        self._size += sum(map(len, new)) + len(new) * _CACHED_KEY_OVERHEAD
         if self._size >= _CACHE_SIZE_MAX:
             self._partitions = {}
             self._size = 0

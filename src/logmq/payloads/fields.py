@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from logmq.config.payload_encoding import PayloadEncoding
 from logmq.payloads import plain
@@ -44,7 +45,7 @@ type SchemaKey = str | PayloadEncoding | Fingerprint
 """The place of a schema in the registry, the encoding that names its file, or its fingerprint."""
 
 
-class DecodedPayload(NamedTuple):
+class DecodedPayload(msgspec.Struct, frozen=True, gc=False):
     """A key or value for display. If there is a `problem`, it holds the stored bytes as text or binary."""
 
     value: msgspec.Raw
@@ -56,22 +57,14 @@ class DecodedPayload(NamedTuple):
     problem: str | None = None
 
 
-class Payload(NamedTuple):
+class Payload(msgspec.Struct, frozen=True, gc=False):
     """A key or value to be decoded."""
 
     data: bytes | None
     encoding: PayloadEncoding
     framed: Framed | None = None
-
-    @property
-    def schema_key(self) -> SchemaKey | None:
-        """The schema that it needs; None if it needs none."""
-        may_be_avro = self.encoding.name in {"auto", "avro"} and self.framed is None
-        if may_be_avro and (fingerprint := fingerprint_in(self.data or b"")) is not None:
-            return Fingerprint(fingerprint, self.encoding.file)
-        if self.encoding.file:
-            return self.encoding
-        return self.framed.schema if self.framed is not None and self.encoding.name == "auto" else None
+    schema_key: SchemaKey | None = None
+    """The schema that it needs; None if it needs none."""
 
 
 def key_of(record: BatchRecord, encoding: PayloadEncoding) -> Payload:
@@ -97,7 +90,18 @@ def shows_more(record: BatchRecord, keys: PayloadEncoding, values: PayloadEncodi
 
 
 def _field(data: bytes | None, encoding: PayloadEncoding, record: BatchRecord, header: str) -> Payload:
-    return Payload(data, encoding, None if data is None else framed(data, record.headers, header))
+    """A key or value with the schema that it needs. `header` is the one that may have the id of that schema."""
+    frame = None if data is None else framed(data, record.headers, header)
+    may_be_avro = frame is None and encoding.name in {"auto", "avro"}
+
+    schema_key: SchemaKey | None = None
+    if may_be_avro and (fingerprint := fingerprint_in(data or b"")) is not None:
+        schema_key = Fingerprint(fingerprint, encoding.file)
+    elif encoding.file:
+        schema_key = encoding
+    elif frame is not None and encoding.name == "auto":
+        schema_key = frame.schema
+    return Payload(data, encoding, frame, schema_key)
 
 
 def decode(field: Payload, schema: Schema | SchemaFailure | None, budget: DecodingBudget) -> DecodedPayload:
@@ -112,11 +116,11 @@ def decode(field: Payload, schema: Schema | SchemaFailure | None, budget: Decodi
         if field.encoding.name != "auto":
             return _by_name(field, budget)
     except UndecodablePayload as error:
-        return _guessed(field, budget)._replace(problem=str(error))
+        return replace(_guessed(field, budget), problem=str(error))
     found = _guessed(field, budget)
     if field.framed is None or found.encoding == "json":
         return found
-    return found._replace(problem=f"{_place(field.framed.schema)} of a schema registry wrote it; set schema_registry")
+    return replace(found, problem=f"{_place(field.framed.schema)} of a schema registry wrote it; set schema_registry")
 
 
 def _by_schema(field: Payload, schema: Schema, budget: DecodingBudget) -> DecodedPayload:
@@ -165,10 +169,12 @@ def _guessed(field: Payload, budget: DecodingBudget) -> DecodedPayload:
     """Decode as JSON, text or binary, whichever the bytes look like."""
     data = field.data
     assert data is not None
-    for body in (data, b"" if field.framed is None else field.framed.data):
-        if body.lstrip()[:1] in _JSON_STARTS:
-            with suppress(UndecodablePayload):
+    for body in (data,) if field.framed is None else (data, field.framed.data):
+        if body.lstrip().startswith(_JSON_STARTS):
+            try:
                 return DecodedPayload(_within_budget(plain.json, body, budget), "json")
+            except UndecodablePayload:
+                continue
     if plain.is_text(data):
         return DecodedPayload(_json(data.decode()), "text")
     return DecodedPayload(_json(plain.binary(data)), "binary")
@@ -179,12 +185,14 @@ def _within_budget(read: Callable[[bytes, DecodingBudget], Any], data: bytes, bu
     budget.begin_value()
     spent_before = budget.spent
     value = _json(read(data, budget))
-    budget.spend(max(0, len(value) - (budget.spent - spent_before)))
+    missed_size = len(value) - (budget.spent - spent_before)
+    if missed_size > 0:
+        budget.spend(missed_size)
     return value
 
 
 def _json(value: Any) -> msgspec.Raw:
-    return msgspec.Raw(msgspec.json.encode(value))
+    return value if isinstance(value, msgspec.Raw) else msgspec.Raw(msgspec.json.encode(value))
 
 
 def _place(schema: str) -> str:

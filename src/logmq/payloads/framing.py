@@ -35,7 +35,7 @@ class Framed(NamedTuple):
 
 def framed(field: bytes, headers: Sequence[tuple[str, bytes | None]], header: str) -> Framed | None:
     """Find the schema id of a key or value, in the named header or in its first bytes. None if it has none."""
-    if not (value := dict(headers).get(header)):
+    if not headers or not (value := dict(headers).get(header)):
         return _after_id(field)
     if len(value) >= _GUID_SIZE and value[0] == 1:
         return Framed(f"guids/{UUID(bytes=value[1:_GUID_SIZE])}", value[_GUID_SIZE:] + field)

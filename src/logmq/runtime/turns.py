@@ -32,10 +32,12 @@ async def in_thread[T](steps: Iterator[T]) -> list[T]:
 
     def some() -> list[T]:
         results: list[T] = []
+        # Reading the thread's clock is a system call, so that waits until as much real time has passed.
+        earliest_end = time.perf_counter() + _THREAD_TURN_S
         deadline = time.thread_time() + _THREAD_TURN_S
         for result in steps:
             results.append(result)
-            if time.thread_time() >= deadline:
+            if time.perf_counter() >= earliest_end and time.thread_time() >= deadline:
                 break
         return results
 

@@ -8,12 +8,13 @@ from array import array
 from itertools import accumulate
 
 _AS_STEPS = bytes.maketrans(b"[{]}", b"\x01\x01\xff\xff")
+_NOT_OPENING = bytes(set(range(256)) - set(b"[{"))
 _OTHER_BYTES = bytes(set(range(256)) - set(b'[{]}"'))
 
 
 def is_deeper_than(json: bytes, depth_max: int) -> bool:
     """Whether arrays and objects are nested more than `depth_max` levels deep. Invalid JSON may get either answer."""
-    if len(json) <= depth_max or json.count(b"[") + json.count(b"{") <= depth_max:
+    if len(json) <= depth_max or len(json.translate(None, _NOT_OPENING)) <= depth_max:
         return False
 
     without_escapes = json.replace(b"\\\\", b"").replace(b'\\"', b"")

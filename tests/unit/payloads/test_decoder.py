@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import copy
 import io
 import json
 import ssl
@@ -41,7 +42,7 @@ async def decode_all(decoder: Decoder, records: list[BatchRecord], encoding: str
     """The values, as a client reads them from the JSON."""
     found = await decoder.decode(records, PayloadEncoding("auto"), PayloadEncoding.parse(encoding))
     assert all((bytes(key.value), key.encoding) == (b'"k"', "text") for key, _ in found)
-    return [value._replace(value=json.loads(bytes(value.value))) for _, value in found]
+    return [copy.replace(value, value=json.loads(bytes(value.value))) for _, value in found]
 
 
 async def decode(decoder: Decoder, value: bytes | None, encoding: str = "auto", **headers: bytes) -> DecodedPayload:
@@ -391,7 +392,8 @@ async def test_avro_bytes_have_no_length_prefix_after_a_schema_id(tmp_path: Path
             (framed(1, b"abc"), "avro:bytes.avsc"),
             (b"\6abc", "avro:bytes.avsc"),
         ):
-            assert (await decode(decoder, data, encoding))[:2] == (binary(b"abc"), "avro")
+            found = await decode(decoder, data, encoding)
+            assert (found.value, found.encoding) == (binary(b"abc"), "avro")
 
 
 SHIPMENT = {

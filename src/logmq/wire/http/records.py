@@ -38,7 +38,7 @@ class HeaderAnswer(Struct, frozen=True):
     value: str | Base64 | None
 
 
-class DecodedAnswer(Struct, frozen=True, omit_defaults=True):
+class DecodedAnswer(Struct, frozen=True, omit_defaults=True, gc=False):
     """The decoded key and value. One that could not be decoded is returned as stored, as text or base64."""
 
     key: Raw

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
-from msgspec import Raw
+from msgspec import UNSET, Raw, UnsetType
 
 from logmq.broker.consuming.records import NO_TIME, size_of
 from logmq.config.kinds import ENCODING
@@ -21,7 +21,9 @@ from logmq.values.json_depth import is_deeper_than
 from logmq.wire.http.records import DecodedAnswer, DecodingQuery, HeaderAnswer, RecordAnswer, Values, field_of
 
 
-def answer_of(partition: int, record: BatchRecord, values: Values = "text") -> RecordAnswer:
+def answer_of(
+    partition: int, record: BatchRecord, values: Values = "text", decoded: DecodedAnswer | UnsetType = UNSET
+) -> RecordAnswer:
     """A record in the form that is encoded as JSON."""
     value = field_of(record.value)
     return RecordAnswer(
@@ -32,6 +34,7 @@ def answer_of(partition: int, record: BatchRecord, values: Values = "text") -> R
         _as_json(record.value, value) if values == "json" and isinstance(value, str) else value,
         [HeaderAnswer(name, field_of(field)) for name, field in record.headers],
         size_of(record),
+        decoded,
     )
 
 
@@ -77,14 +80,13 @@ async def answers_of(
     context: HttpContext, topic: TopicMetadata, partition: int, records: Sequence[BatchRecord], view: RecordView
 ) -> list[RecordAnswer]:
     """Records in the form that is encoded as JSON."""
-    answers = [answer_of(partition, record, view.values) for record in records]
     if not view.decodes:
-        return answers
+        return [answer_of(partition, record, view.values) for record in records]
     decoder = await context.decoder()
     decoded = await decoder.decode(records, *encodings_of(topic, view))
     return [
-        msgspec.structs.replace(answer, decoded=_answer(key, value))
-        for answer, (key, value) in zip(answers, decoded, strict=True)
+        answer_of(partition, record, view.values, _answer(key, value))
+        for record, (key, value) in zip(records, decoded, strict=True)
     ]
 
 

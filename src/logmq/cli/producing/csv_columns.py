@@ -13,8 +13,9 @@ An empty cell is null, and so is NA, NULL or the like among numbers and booleans
 
 import re
 from collections.abc import Callable, Collection, Sequence
-from json.encoder import encode_basestring
 from typing import NamedTuple, NoReturn
+
+import msgspec
 
 from logmq.cli.producing.input_file import UnusableInput
 
@@ -44,6 +45,7 @@ _TO_JSON = {
     POINT: str.maketrans(_MINUS, "-", f",{_GROUPING}"),
     COMMA: str.maketrans(f"{_MINUS},", "-.", f".{_GROUPING}"),
 }
+_encode_json = msgspec.json.Encoder().encode
 
 
 class Cell(NamedTuple):
@@ -165,12 +167,12 @@ class Column:
             " separator; choose with --decimal-mark . or --decimal-mark , or keep it with --text-column"
         )
 
-    def as_json(self, cells: Sequence[str]) -> list[str]:
-        """The JSON text of each cell. Numbers keep their digits."""
+    def as_json(self, cells: Sequence[str]) -> list[bytes]:
+        """The JSON of each cell. Numbers keep their digits."""
         if self.type == "text":
-            return [encode_basestring(cell) if cell else "null" for cell in cells]
+            return [_encode_json(cell) if cell else b"null" for cell in cells]
         convert: Callable[[str], str] = str.lower if self.type == BOOLEAN else self._as_number
-        return ["null" if cell in _MISSING else convert(cell) for cell in map(str.strip, cells)]
+        return [b"null" if cell in _MISSING else convert(cell).encode() for cell in map(str.strip, cells)]
 
     def _as_number(self, cell: str) -> str:
         if cell.isdigit():

@@ -96,14 +96,14 @@ class CsvTable:
     def runs(self) -> Iterator[LineChunk]:
         """Each row as a JSON object, with the number of its first line. Raises: UnusableInput."""
         names = [encode_basestring(column.name).replace("%", "%%") for column in self.columns]
-        template = "{" + ",".join([f"{name}:%s" for name in names]) + "}"
+        template = ("{" + ",".join([f"{name}:%b" for name in names]) + "}").encode()
         for block in self._blocks():
             if self._read_size > self._checked_size:
                 first = block.lines[0]
                 raise UnusableInput(f"{self._file.name} is growing; the rows from line {first:,} on are not stored")
             cells = zip(self._columns, block.columns, self._kept, strict=True)
             rows = zip(*[column.as_json(each) for column, each, is_kept in cells if is_kept], strict=True)
-            yield LineChunk(block.size, block.lines, [(template % row).encode() for row in rows])
+            yield LineChunk(block.size, block.lines, [template % row for row in rows])
 
     def _lines(self) -> Iterator[str]:
         self._read_size = 0

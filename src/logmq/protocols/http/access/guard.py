@@ -15,6 +15,7 @@ import ipaddress
 import re
 import socket
 from collections.abc import Iterable
+from functools import lru_cache
 
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.responses import Response
@@ -124,6 +125,7 @@ def _host_name(given: str) -> str:
     return given.partition(":")[0].lower().rstrip(".")
 
 
+@lru_cache(maxsize=16)
 def _is_local(name: str) -> bool:
     """Whether the name is safe from DNS rebinding: it is an IP address, has no dot, or is in a private domain."""
     if "." not in name and ":" not in name:

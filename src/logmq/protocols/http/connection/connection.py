@@ -11,6 +11,7 @@ the connection. Bodies have their own limits in bodies.py, where they can be ans
 import asyncio
 from collections.abc import Callable
 from email.utils import formatdate
+from functools import lru_cache
 from http import HTTPStatus
 from math import inf
 from typing import Any, cast
@@ -314,7 +315,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
 
     def _set_date(self) -> None:
         """Date every response (RFC 9110, 6.6.1)."""
-        date = formatdate(self._now_ms() // 1000, usegmt=True).encode()
+        date = _http_date(self._now_ms() // 1000).encode()
         self.server_state.default_headers = [(b"date", date), (b"server", b"logmq")]
 
     def on_response_complete(self) -> None:
@@ -368,7 +369,7 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
         body = msgspec.json.encode(problem)
         head = (
             f"HTTP/1.1 {problem.status} {HTTPStatus(problem.status).phrase}\r\n"
-            f"date: {formatdate(self._now_ms() // 1000, usegmt=True)}\r\nserver: logmq\r\n"
+            f"date: {_http_date(self._now_ms() // 1000)}\r\nserver: logmq\r\n"
             f"content-type: {MEDIA_TYPE}\r\ncontent-length: {len(body)}\r\n"
             "x-content-type-options: nosniff\r\nconnection: close\r\n\r\n"
         )
@@ -411,6 +412,12 @@ class HttpConnection(ClientConnection, HttpToolsProtocol):  # type: ignore[misc]
             self._refuse(_HEAD_TOO_SLOW)
         else:
             self._close()
+
+
+@lru_cache(maxsize=1)
+def _http_date(time_s: int) -> str:
+    """A time as the header Date has it."""
+    return formatdate(time_s, usegmt=True)
 
 
 def _refusal_of(error: httptools.HttpParserError, method: bytes) -> RequestProblem:

@@ -1,6 +1,7 @@
 """Content negotiation (RFC 9110, 12.5) and conditional requests."""
 
 from collections.abc import Sequence
+from functools import lru_cache
 
 from starlette.requests import Request
 
@@ -9,7 +10,12 @@ from logmq.protocols.http.problems import NotAcceptable
 
 def negotiate_type(request: Request, offered: Sequence[str]) -> str:
     """The offered type that the client prefers, or the first one if it has no preference. Raises: NotAcceptable."""
-    accept = request.headers.get("accept", "")
+    return _preferred(request.headers.get("accept", ""), tuple(offered))
+
+
+@lru_cache(maxsize=32)
+def _preferred(accept: str, offered: tuple[str, ...]) -> str:
+    """The offered type that an Accept header prefers. Raises: NotAcceptable."""
     if not accept.strip():
         return offered[0]
     ranges = [_parse(part) for part in accept.split(",") if part.strip()]

@@ -68,6 +68,19 @@ async def test_jobs_behind_an_open_transaction_are_counted_and_listed(rig: Rig) 
     assert await rig.values() == [b"open", b"plain", b"later", b"committed"]
 
 
+@on_both_engines
+async def test_aborted_messages_and_markers_are_no_jobs_although_they_are_cached(rig: Rig) -> None:
+    await rig.create()
+    await end(rig, "aborted", await begin(rig, "aborted"), commit=False)
+    await end(rig, "committed", await begin(rig, "committed"), commit=True)
+    await rig.send(b"plain")
+    assert await rig.values() == [b"committed", b"plain"]
+
+    for offset in (0, 1, 3) * 2:
+        with pytest.raises(UnknownJob):
+            await rig.broker.queues.job(GROUP, TOPIC, JobId(0, offset))
+
+
 @on_one_broker
 async def test_a_large_batch_with_priorities_is_counted_behind_an_open_transaction(rig: Rig) -> None:
     await rig.create()

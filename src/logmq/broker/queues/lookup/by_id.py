@@ -12,7 +12,7 @@ from logmq.broker.queues.state.values import Range
 from logmq.broker.queues.storing.stored_ends import StoredEnd
 from logmq.errors import Damaged, OffsetOutOfRange, UnknownJob
 from logmq.model import Bounds, Format, TopicPartition
-from logmq.records.batches import CONTROL
+from logmq.records.batches import CONTROL, TRANSACTIONAL
 from logmq.records.records import BatchRecord
 from logmq.wire.job_state import ENDED_STATES
 from logmq.wire.jobs import JobId, JobReport, JobState
@@ -137,6 +137,11 @@ async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
     if await reader.copied_offsets(id.partition, Range(id.offset, id.offset + 1)):
         return not queue.settings.reads_uncommitted and bool(await reader.aborted_copies(id.partition, [id.offset]))
 
+    # The message has just been read, so its batch is usually in the cache. Only transactions hide records.
+    header = reader.cached_header(queue.topic(), id.partition, id.offset)
+    if header is not None and not header.attributes & (TRANSACTIONAL | CONTROL):
+        return False
+
     # The read leaves out aborted batches, unless it is uncommitted. Only such a read gets past an open transaction.
     uncommitted = queue.settings.reads_uncommitted or id.offset >= bounds.last_stable_offset
     try:
@@ -144,8 +149,8 @@ async def _is_hidden(queue: Queue, id: JobId, bounds: Bounds) -> bool:
         window = await queue.context.reader.read(queue.topic(), id.partition, id.offset, 1, uncommitted=uncommitted)
     except OffsetOutOfRange:  # retention has deleted it since it was read, so the job is finished
         return False
-    batches = [header for _, header in window.headers if not header.attributes & CONTROL]
-    return not any(header.base_offset <= id.offset < header.next_offset for header in batches)
+    header = window.header_of(id.offset)
+    return header is None or bool(header.attributes & CONTROL)
 
 
 def _unknown(queue: Queue, id: JobId) -> UnknownJob:

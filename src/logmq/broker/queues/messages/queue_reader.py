@@ -63,6 +63,7 @@ class QueueReader:
         self.gaps = reader.gaps
         self.read = reader.read
         self.select_cached = reader.select_cached
+        self.cached_header = reader.cached_header
         self.keep = reader.keep
 
         self._state = state

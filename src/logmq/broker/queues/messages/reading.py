@@ -22,6 +22,7 @@ from logmq.config import Config
 from logmq.errors import Damaged, OffsetOutOfRange
 from logmq.limits import KIB, QUEUE_CACHE_SIZE, READ_SIZE
 from logmq.model import TopicMetadata, TopicPartition
+from logmq.records.batches import BatchHeader
 from logmq.storage.engine import Chunk
 
 _READS_PER_TURN = 20
@@ -226,6 +227,12 @@ class JobReader:
         return None, offset + 1  # the read has found nothing from this offset on
 
     # -- the cache ---------------------------------------------------------------------------------------------------
+
+    def cached_header(self, topic: TopicMetadata, index: int, offset: int) -> BatchHeader | None:
+        """The header of the batch that has this offset, if the cache has that batch."""
+        version = self._records.bounds(TopicPartition(topic.name, index)).compaction_version
+        window = self._find((topic.id, index), offset, version)
+        return None if window is None else window.header_of(offset)
 
     def _find(self, source: Source, offset: int, version: int) -> Window | None:
         """The cached window that has the message at this offset, if any.

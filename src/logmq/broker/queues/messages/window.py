@@ -126,6 +126,14 @@ class Window:
         """How many messages the window has."""
         return len(self.offsets) if self.is_plain else sum([header.record_count for _, header in self.headers])
 
+    def header_of(self, offset: int) -> BatchHeader | None:
+        """The header of the batch that has this offset; None if the window has no such batch."""
+        number = bisect_right(self.offsets, offset) - 1
+        if self.is_plain or number < 0:
+            return None
+        _, header = self.headers[number]
+        return header if offset < header.next_offset else None
+
     @property
     def expands(self) -> bool:
         """Whether the window's batches decompress to more than `READ_SIZE` bytes. They may hold gigabytes."""

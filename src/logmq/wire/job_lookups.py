@@ -14,15 +14,19 @@ LOOKUP_TIME_MAX_S = 0.25
 
 
 class JobLookup(Struct, frozen=True, array_like=True):
-    """The job to look up in one queue."""
+    """The job to look up."""
 
     group: str
     topic: str
     job: str
     """Its id, such as `0-17`, or its uuid."""
+    in_any_queue: bool = False
+    """Whether a uuid is also looked for in the other queues of the group that the client may read, as over HTTP."""
 
 
 class JobLookupResponse(Struct, frozen=True, array_like=True):
     """The job; None if the broker declines."""
 
     job: JobReport | None
+    topic: str | None = None
+    """The topic of the job's queue, if the request has let the broker choose it."""

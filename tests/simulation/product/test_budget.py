@@ -15,6 +15,7 @@ from tests.support.steps import Steps, check_budget
 import logmq
 from logmq.broker.queues.serving.handout import Handout
 from logmq.storage.local.journal import Journal
+from logmq.storage.local.store import LocalStore
 
 JOB_COUNT = 200
 STEPS = {
@@ -23,6 +24,7 @@ STEPS = {
     Party.run_timer: "callbacks",
     Journal.sync: "syncs",
     Handout.__init__: "takes",
+    LocalStore.read_nowait: "reads",
 }
 """A client writes once for each request. A callback is anything that the event loop runs, such as a step of a task."""
 
@@ -72,6 +74,8 @@ ROUND_TRIP_BUDGET = {
     "test: encodings": 6,
     "test: calls": 250,
 }
+
+RESULT_BY_UUID_BUDGET = {"broker: calls": 555, "broker: reads": 2.05, "test: calls": 135}
 
 GROUP_COUNT = 10
 GROUP_BUDGETS = {
@@ -178,7 +182,7 @@ async def test_the_result_of_an_ended_job_takes_one_request_and_decodes_no_other
     await results_by_uuid(range(1))
     per_job = await steps_per_job(results_by_uuid(range(JOB_COUNT)))
     assert per_job["test: writes"] < 1.1
-    assert per_job["broker: calls"] < 800
+    check_budget(per_job, RESULT_BY_UUID_BUDGET)
 
 
 @on_one_broker

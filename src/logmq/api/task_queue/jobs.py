@@ -34,10 +34,10 @@ from logmq.runtime.clock import monotonic
 from logmq.values.arguments import checked
 from logmq.wire.changed_results import split_result
 from logmq.wire.http.outboxes import RefusedRow
-from logmq.wire.job_lookups import JobLookup
+from logmq.wire.job_lookups import JobLookup, JobLookupResponse
 from logmq.wire.job_records import TASK_NAME_LENGTH_MAX, as_uuid, identity_in
 from logmq.wire.job_state import TaskState
-from logmq.wire.jobs import JobId, JobReport
+from logmq.wire.jobs import JobId
 from logmq.wire.trees import member_in
 
 if TYPE_CHECKING:
@@ -317,25 +317,28 @@ class _JobOfTask[R]:
         return handle
 
     def _lookup(self) -> JobLookup:
-        """Build the request with which `status` first asks for the job: by its place if known, or else by its uuid.
+        """Build the request with which the job is first asked for: by its place if known, or else by its uuid.
 
         Raises: InvalidJobId.
         """
         if self._place is None:
-            return JobLookup(group_of(self._definition.topic), self._definition.topic, self.uuid)
+            return JobLookup(group_of(self._definition.topic), self._definition.topic, self.uuid, in_any_queue=True)
         topic, id = self._place
         return JobLookup(group_of(topic), topic, checked_id(id))
 
-    def _looked_up(self, lookup: JobLookup, report: JobReport | None) -> JobInfo[bytes] | None:
+    def _looked_up(self, lookup: JobLookup, response: JobLookupResponse | None) -> JobInfo[bytes] | None:
         """Check and convert the report that a lookup has returned, and remember the job's place. Raises: UnknownJob.
 
-        Returns None if there is no report or the job is a duplicate. The caller then uses `_find_original`.
+        Returns None if there is no report or the job is a duplicate. The caller then asks over HTTP.
         """
-        if report is None or (report.ended is not None and report.ended.duplicate_of is not None):
+        if response is None or (report := response.job) is None:
             return None
-        job = job_info_of(lookup.topic, report, decodes_result=False)
+        if report.ended is not None and report.ended.duplicate_of is not None:
+            return None
+        topic = response.topic or lookup.topic
+        job = job_info_of(topic, report, decodes_result=False)
         self._check(job)
-        self._place = lookup.topic, job.id
+        self._place = topic, job.id
         return job
 
     async def _find_original(self, admin: Admin) -> JobInfo[bytes]:
@@ -538,7 +541,7 @@ class _JobOfTask[R]:
             job = await self._queue(admin).wait(self._place[1], wait_s, spent_s)
         else:
             finding = self._find_in_queue(admin, inf if wait_s is None else wait_s)
-            found = await in_time(f"find job {self.id}", (wait_s or inf) + OVERTIME_S, finding)
+            found = await in_time(f"find job {self.id}", (wait_s or inf) - spent_s + OVERTIME_S, finding)
             assert found is not None
             job = found if found.has_ended else await self._queue(admin).wait(found.id, rest_s())
         self._check(job)
@@ -704,9 +707,12 @@ class TaskJob[R](_JobOfTask[R]):
         """Return the job's state, with its progress, its return value or its error."""
         if self._ended is not None:
             return self._status_of(self._ended)
+        return self._status_of(self._look_up() or self._run(self._find_original))
+
+    def _look_up(self) -> JobInfo[bytes] | None:
+        """Describe the job without HTTP, if that is possible. Raises: InvalidJobId, UnknownJob."""
         lookup = self._lookup()
-        report = self._definition.client.runner().session.job_lookups.find(lookup)
-        return self._status_of(self._looked_up(lookup, report) or self._run(self._find_original))
+        return self._looked_up(lookup, self._definition.client.runner().session.job_lookups.find(lookup))
 
     def result(self, timeout: Duration | None = None) -> R:
         """Wait until the job has ended, through all its retries, and return what the function has returned.
@@ -722,6 +728,8 @@ class TaskJob[R](_JobOfTask[R]):
         if self._ended is not None:
             return self._result_of(self._ended)
         began_s = monotonic()
+        if self._place is None and (found := self._look_up()) is not None and found.has_ended:
+            return self._result_of(found)
         if (result := self._quick_result(wait_s)) is not None:
             return self._decoded(result)
 
@@ -786,9 +794,12 @@ class AsyncTaskJob[R](_JobOfTask[R]):
         """Return the job's state, with its progress, its return value or its error."""
         if self._ended is not None:
             return self._status_of(self._ended)
+        return self._status_of(await self._look_up() or await self._find_original(self._admin()))
+
+    async def _look_up(self) -> JobInfo[bytes] | None:
+        """Describe the job without HTTP, if that is possible. Raises: InvalidJobId, UnknownJob."""
         lookup = self._lookup()
-        report = await self._definition.client.session().job_lookups.find_async(lookup)
-        return self._status_of(self._looked_up(lookup, report) or await self._find_original(self._admin()))
+        return self._looked_up(lookup, await self._definition.client.session().job_lookups.find_async(lookup))
 
     async def result(self, timeout: Duration | None = None) -> R:  # noqa: ASYNC109 - the broker does the waiting
         """Wait until the job has ended, through all its retries, and return what the function has returned.
@@ -797,7 +808,14 @@ class AsyncTaskJob[R](_JobOfTask[R]):
         Raises `TypeError` if JSON would have changed the return value, or the stored value no longer fits its type.
         """
         wait_s = wait_seconds(timeout)
-        return self._result_of(self._ended or await self._wait_in(self._admin(), wait_s, [], is_in_task=_is_in_task()))
+        if self._ended is not None:
+            return self._result_of(self._ended)
+        began_s = monotonic()
+        if self._place is None and (found := await self._look_up()) is not None and found.has_ended:
+            return self._result_of(found)
+
+        spent_s = monotonic() - began_s
+        return self._result_of(await self._wait_in(self._admin(), wait_s, [], spent_s, is_in_task=_is_in_task()))
 
     async def history(self) -> list[JobRecord]:
         """Return the records of the attempts that have ended, the oldest first."""

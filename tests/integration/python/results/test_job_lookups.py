@@ -1,4 +1,4 @@
-"""`status()` makes its first attempt with a request of its own, with the same result as over HTTP."""
+"""`status()`, and `result()` by a uuid, first make a request of their own, with the same outcome as over HTTP."""
 
 import asyncio
 
@@ -67,6 +67,27 @@ def test_the_status_is_the_same_as_over_http(broker, mq, http_lookups):
     assert http_lookups == []
 
 
+@pytest.mark.parametrize("queue", ["default", "other"])
+async def test_the_result_of_a_uuid_needs_no_http_in_any_queue(broker, mq, http_lookups, queue):
+    task = mq.task(name="invert", queue=queue, max_attempts=1)(invert)
+    done, failed = task.enqueue(2), task.enqueue(0)
+    await asyncio.to_thread(mq.work, timeout=0)
+    ready = task.enqueue(1)
+
+    assert mq.job(done.uuid).result() == 0.5
+    with pytest.raises(logmq.TaskFailed, match="ZeroDivisionError"):
+        mq.job(failed.uuid).result()
+    async with logmq.AsyncClient(broker.address) as amq:
+        await amq.task(name="invert")(invert).enqueue(1)  # opens a connection
+        assert await amq.job(done.uuid).result() == 0.5
+    assert http_lookups == []
+
+    job = mq.job(ready.uuid)
+    with pytest.raises(logmq.TimedOut):
+        job.result(0)
+    assert job.cancel()  # in the queue that the lookup has named
+
+
 async def test_only_one_awaited_lookup_at_a_time_uses_the_connection_of_the_sends(broker, http_lookups):
     async with logmq.AsyncClient(broker.address) as mq:
         job = await mq.task(invert).enqueue(1)
@@ -81,6 +102,8 @@ def test_errors_are_raised(mq):
     for reference in (of_other_task.id, of_other_task.uuid, "0-99", "99-0"):
         with pytest.raises(logmq.UnknownJob):
             task.job(reference).status()
+    with pytest.raises(logmq.UnknownJob):
+        task.job(of_other_task.uuid).result()
     with pytest.raises(logmq.LogMQError, match="such as 0-17"):
         task.job("\ud800").status()
 

@@ -333,8 +333,17 @@ RELEASES_LISTED_MAX = 50
 TASK_LIST_EXAMINED_MAX = 100_000
 """Jobs of a queue that one listing of tasks reads, so that a huge backlog cannot delay it. The next one reads on."""
 
-TASK_QUEUED_COUNTED_MAX = 100
-"""Jobs of one task that a queue remembers, to count its queued jobs. Each listing of tasks checks them all."""
+TASK_QUEUED_COUNTED_MAX = 100_000
+"""Jobs whose tasks a queue remembers, to count the queued jobs of each task. Each listing of tasks checks them all."""
+
+TASK_NEWEST_JOBS_MAX = 100
+"""The newest jobs of each task that a queue remembers besides, so that it notices a task behind a longer backlog."""
+
+TREES_LISTED_MAX = 200
+"""Trees in one page of their list. Each takes a read of its root's message, and an open one a few more."""
+
+TREE_MEMBERS_EXAMINED_MAX = 100
+"""The unfinished members of a tree in one queue among which the reason for the tree's wait is sought."""
 
 JOB_SEARCH_PAGE_MAX = 200
 """Jobs in one page of a search of all states. A dead one takes a read of its dead letter."""

@@ -36,10 +36,11 @@ if TYPE_CHECKING:
     from logmq.api.task_queue.scheduled_calls import ScheduledCalls
     from logmq.api.task_queue.task import Task
     from logmq.api.task_queue.task_client import PublicClient
-    from logmq.api.task_queue.trees import AsyncTree, Tree
+    from logmq.api.task_queue.trees import AsyncTree, Tree, TreeStatus
     from logmq.api.topic import Topic, Transaction
     from logmq.api.worker.options import WorkArguments
     from logmq.wire.job_state import CountedState, RetriedState
+    from logmq.wire.trees import ListedTreeState
 
 
 type Settings = Mapping[str, str | int | float | None]
@@ -444,6 +445,19 @@ class Log(ABC):
         """Return the workers with their queues, slots, tasks and releases. The arguments are those of `list_tasks`."""
         return self._administer(lambda admin: task_admin(self, admin, group, queue).workers())
 
+    def list_trees(
+        self, state: ListedTreeState | None = None, *, limit: int = 100, group: str | None = None
+    ) -> list[TreeStatus]:
+        """Return up to `limit` trees: the open ones, and then the failed, the cancelled and the done ones.
+
+        Among each of those, the newest come first. `state` selects one of them, such as `"open"`. A tree is left out
+        unless you may read all its queues. `group` is as in `list_tasks`.
+        """
+        from logmq.api.task_queue import trees  # noqa: PLC0415 - most programs only send and read
+
+        found = self._administer(lambda admin: task_admin(self, admin, group, None).trees(state, limit))
+        return list(map(trees.status_of, found))
+
     def list_outboxes(self, *, group: str | None = None) -> list[OutboxInfo]:
         """Return the outboxes with their backlogs and refused rows. `group` is as in `list_tasks`.
 
@@ -497,7 +511,8 @@ class Log(ABC):
 
         - `words` must all occur in a job's arguments, its error or the name of its task, in any case.
         - `argument` is the name or the position of an argument with its exact value, such as `("user_id", 37)`.
-        - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`.
+        - `task` is the full name of a task, and `state` one of those of `TaskStatus`, such as `"failed"`. The state
+          `"pending"` stands for ready, delayed and waiting.
         - `since` and `until` are a `datetime`, or a `timedelta` for an age. They concern the time at which a job ended,
           or else was enqueued.
         - `release` is that of the worker in which a job has ended, `failure` the `id` of one of `list_failures` or a

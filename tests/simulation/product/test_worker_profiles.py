@@ -15,7 +15,7 @@ import logmq
 from logmq.broker.queues.core import parking
 from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.records.task_names import TaskNames
-from logmq.limits import TASK_QUEUED_COUNTED_MAX, UNKNOWN_TASKS_NAMED_MAX
+from logmq.limits import TASK_NEWEST_JOBS_MAX, UNKNOWN_TASKS_NAMED_MAX
 
 PROMPT_S = 2
 TOPIC = "tasks.queue.default"
@@ -500,18 +500,18 @@ async def test_the_list_counts_queued_jobs_and_says_which_lack_a_worker(simulati
     old, new = versions(simulation)
     workers = [await old.start()]
     delayed = [await old.tasks["old"].using(delay=3600).enqueue() for _ in range(3)]
-    await new.mq.enqueue_many([new.tasks["new"].bind() for _ in range(TASK_QUEUED_COUNTED_MAX + 1)])
-    assert await listed() == {"old": (3, True, False), "new": (TASK_QUEUED_COUNTED_MAX, False, True)}
+    await new.mq.enqueue_many([new.tasks["new"].bind() for _ in range(TASK_NEWEST_JOBS_MAX + 1)])
+    assert await listed() == {"old": (3, True, False), "new": (TASK_NEWEST_JOBS_MAX + 1, True, True)}
 
     await delayed[0].cancel()
     workers.append(await new.start())
     await asyncio.sleep(10)
     assert await listed() == {"old": (2, True, False), "new": (0, True, False)}
 
-    # A burst pushes the delayed jobs out of the remembered ones. They are found again when the burst has finished.
+    # A burst pushes the delayed jobs out of the task's newest ones. They are still counted.
     later = old.tasks["old"].using(delay=60)
-    await old.mq.enqueue_many([later.bind() for _ in range(TASK_QUEUED_COUNTED_MAX)])
-    assert (await listed())["old"] == (TASK_QUEUED_COUNTED_MAX, False, False)
+    await old.mq.enqueue_many([later.bind() for _ in range(TASK_NEWEST_JOBS_MAX)])
+    assert (await listed())["old"] == (TASK_NEWEST_JOBS_MAX + 2, True, False)
     await asyncio.sleep(70)
     assert (await listed())["old"] == (2, True, False)
     for working in workers:

@@ -21,7 +21,7 @@ from logmq.api.job_reports import FoundJob, LimitOverride, TaskInfo, WorkerInfo
 from logmq.api.record import time_of
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import InvalidJobId, NotAuthorized, UnknownGroup
-from logmq.limits import JOB_SEARCH_PAGE_MAX
+from logmq.limits import JOB_SEARCH_PAGE_MAX, TREES_LISTED_MAX
 from logmq.records.job_headers import LIMIT_NAME_RULE, is_limit_name
 from logmq.records.job_keys import read_key
 from logmq.values.arguments import check_count, checked
@@ -35,12 +35,14 @@ from logmq.wire.http.queues import (
     LimitNumbersBody,
     skipped_warning,
 )
+from logmq.wire.http.trees import LIST_TREES, TreeAnswer, TreeList, TreeListQuery
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CountedState, RetriedState
 from logmq.wire.jobs import JobId
+from logmq.wire.trees import ListedTreeState
 
 _STATES = {"retry": RetriedState, "cancel": CountedState}
-_UNSTARTED_STATES = frozenset({"ready", "delayed", "waiting"})
+_UNSTARTED_STATES = frozenset(calls.PENDING_STATES)
 
 _log = logger("logmq.jobs")
 
@@ -94,6 +96,21 @@ async def found_jobs(
         if page.next is None or len(jobs) >= limit:
             return calls.FoundJobs(jobs, page.next)
         query = replace(query, after=page.next)
+
+
+async def listed_trees(
+    call: Callable[[HttpRequest[TreeList]], Awaitable[TreeList]], group: str, state: ListedTreeState | None, limit: int
+) -> TreeList:
+    """The first `limit` trees of a group, from as many pages as that takes. With `next`, there are more."""
+    trees: dict[str, TreeAnswer] = {}  # by root, since a tree that ends meanwhile may be on two pages
+    after = ""
+    while True:
+        query = TreeListQuery(state, after, min(limit - len(trees), TREES_LISTED_MAX))
+        page = await call(LIST_TREES(query, group=group))
+        trees |= {tree.root: tree for tree in page.trees}
+        if page.next is None or len(trees) >= limit:
+            return TreeList(list(trees.values()), page.next)
+        after = page.next
 
 
 async def fully_counted[C: (calls.TaskList, calls.TaskHistory, calls.FailureList)](
@@ -199,6 +216,14 @@ class TaskAdmin:
         with suppress(UnknownGroup):
             return list(map(_found_job, (await found_jobs(partial(self._call, "search jobs"), query, limit)).jobs))
         return []
+
+    async def trees(self, state: ListedTreeState | None, limit: int) -> list[TreeAnswer]:
+        """The first trees in the order of their list."""
+        check_count(limit, "limit", 1)
+        if state is not None:
+            check_states([state], ListedTreeState)
+        found = await listed_trees(partial(self._call, "list trees"), self._group, state, limit)
+        return found.trees
 
     async def change(
         self,

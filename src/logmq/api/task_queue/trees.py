@@ -57,9 +57,14 @@ class TreeStatus:
     The counts are those of the members so far, including the root and without duplicates, and add up to `total`.
     `pending` members are ready, delayed or waiting. Members that were purged, deleted or lost count as `cancelled`.
 
-    `is_exact` is false while members may be in an outbox, or have not been read by their queues. If only such members
-    hold the tree open, `waits_for` says so, in words that may change. If `is_exact` is false after the end, the broker
-    may have lost members from an outbox, as in a restore, and the tree counts as failed.
+    `is_exact` is false while members may be in an outbox, or have not been read by their queues. If it is false after
+    the end, the broker may have lost members from an outbox, as in a restore, and the tree counts as failed.
+
+    `waits_for` says what holds an open tree up, such as a paused queue, a missing worker, a back-off or an outbox, in
+    words that may change. It is None while members are running, and the others only wait for their turn.
+
+    `task`, `arguments` and `enqueued` are those of the root, as far as the broker has them. The arguments are written
+    as in a call, with secrets masked.
     """
 
     root: str
@@ -74,6 +79,9 @@ class TreeStatus:
     is_exact: bool = True
     waits_for: str | None = None
     finished: datetime | None = None
+    task: str | None = None
+    arguments: str | None = None
+    enqueued: datetime | None = None
 
     @property
     def has_ended(self) -> bool:
@@ -135,7 +143,7 @@ class _TreeOfClient:
     async def _status(self, admin: Admin) -> TreeStatus:
         found = await self._unless_in_outbox(admin, partial(self._describe, admin))
         if isinstance(found, TreeAnswer):
-            return _status_of(found)
+            return status_of(found)
         waits_for = "its root, which is still in the outbox"
         if found.refused is not None:
             waits_for += f": {await self._root_job._cause_of_wait(admin, found)}"
@@ -156,7 +164,7 @@ class _TreeOfClient:
         found = await in_time(f"wait for tree {self.root}", wait_s + OVERTIME_S, self._poll(admin, wait_s))
         if not found.has_ended:
             raise TimedOut(f"tree {self.root} has not ended within {wait_s:g} s: {found.reason_to_wait()}")
-        return _status_of(found)
+        return status_of(found)
 
     async def _poll(self, admin: Admin, wait_s: float) -> TreeAnswer:
         """The tree, once it has ended or the time is over."""
@@ -181,7 +189,7 @@ class _TreeOfClient:
         if not isinstance(found, TreeAnswer):
             await self._root_job._leave_outbox(admin)
             found = await cancel()
-        return _status_of(found)
+        return status_of(found)
 
     async def _retry(self, admin: Admin) -> int:
         retry = partial(admin.call, f"retry tree {self.root}", RETRY_TREE(**self._path))
@@ -189,7 +197,8 @@ class _TreeOfClient:
         return found.count if isinstance(found, JobCount) else 0
 
 
-def _status_of(tree: TreeAnswer) -> TreeStatus:
+def status_of(tree: TreeAnswer) -> TreeStatus:
+    """A tree as the broker has described it, in the form of the public API."""
     return TreeStatus(
         root=tree.root,
         state=tree.state,
@@ -203,6 +212,9 @@ def _status_of(tree: TreeAnswer) -> TreeStatus:
         is_exact=tree.exact,
         waits_for=tree.waits_for,
         finished=time_or_none(tree.ended_ms),
+        task=tree.task,
+        arguments=tree.arguments,
+        enqueued=time_or_none(tree.enqueued_ms),
     )
 
 

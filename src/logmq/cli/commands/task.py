@@ -49,6 +49,7 @@ from logmq.wire.http.queues import LIST_QUEUES_OF_GROUP, QueueAnswer
 _ARGUMENTS_SIZE = 60
 _MAIN_COLUMNS = {"TASK", "DONE", "RETRIED", "FAILED", "PER MINUTE", "DURATION", "QUEUED"}
 """The columns of `task list` that a narrow terminal shows."""
+_STATE_HELP = "Only the jobs in this state. Pending jobs are ready, delayed or waiting."
 _LISTING_TIME_S = 10.0
 """For how long `task list` lets the broker search a backlog for further tasks."""
 
@@ -258,7 +259,7 @@ def _worker_row(worker: calls.WorkerLine) -> list[Cell]:
 @task.command()
 @argument("words", nargs=-1, metavar="[WORD]...", help="Words that must all occur in the arguments, task or error.")
 @click.option("name", "--task", type=NameOf("task"), metavar="NAME", help=TASK_HELP)
-@click.option("--state", type=state_choice(calls.SearchedState), help="Only the jobs in this state.")
+@click.option("--state", type=state_choice(calls.SearchedState), help=_STATE_HELP)
 @filter_options
 @click.option("--since", type=Position(), metavar="TIME", help=SINCE_HELP)
 @click.option("--until", type=Position(), metavar="TIME", help=UNTIL_HELP)
@@ -318,5 +319,7 @@ def _job_row(job: calls.FoundJob) -> list[Cell]:
 
 for command in (task_job.job, task_job.wait, task_changes.retry, task_changes.cancel, task_keys.keys, task_limit.limit):
     task.add_command(command)
-for command in (task_starting.enqueue, task_starting.run, task_starting.rerun, task_tree.tree, task_resume.resume_key):
+for command in (task_starting.enqueue, task_starting.run, task_starting.rerun, task_resume.resume_key):
+    task.add_command(command)
+for command in (task_tree.trees, task_tree.tree):
     task.add_command(command)

@@ -16,8 +16,10 @@ from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, Count
 
 DEFAULT_GROUP = "tasks"
 
-SearchedState = Literal[CountedState, "done", "cancelled", "expired", "duplicate", "acknowledged", "retried"]
+SearchedState = Literal[CountedState, "pending", "done", "cancelled", "expired", "duplicate", "acknowledged", "retried"]
 """A search cannot find a `finished` job, since such a job has no record."""
+PENDING_STATES = ("ready", "delayed", "waiting")
+"""What a search for `pending` jobs finds, and a tree counts as pending."""
 
 _TIME_MAX_MS = 1 << 53
 _Group = Annotated[str, Meta(description="the group of the application")]
@@ -202,7 +204,10 @@ class JobSearchQuery(ApplicationQuery, frozen=True):
     """Which jobs to find. The times concern the end of a job, such as its failure, or else when it was enqueued."""
 
     task: Annotated[str | None, Meta(description="only the jobs of the task with this full name")] = None
-    state: Annotated[FoundState | None, Meta(description="only the jobs in this state")] = None
+    state: Annotated[
+        Literal[FoundState, "pending"] | None,
+        Meta(description="only the jobs in this state; `pending` is ready, delayed or waiting"),
+    ] = None
     search: _Words = ""
     since_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only from this time on")] | None = None
     until_ms: Annotated[int, Meta(ge=0, le=_TIME_MAX_MS, description="only before this time")] | None = None

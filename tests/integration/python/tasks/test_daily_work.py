@@ -114,7 +114,7 @@ def test_the_list_shows_queued_jobs_and_the_tasks_without_a_worker(mq, run):
     mq.enqueue_many([task.bind(number) for number in range(101)])
     mq.remote_task("shop.remind").using(delay=3600).enqueue()
     header, many, delayed, note = run("task", "list")[1].splitlines()[:4]
-    assert [line.split()[-1] for line in (header, many, delayed)] == ["QUEUED", "100+", "1"]
+    assert [line.split()[-1] for line in (header, many, delayed)] == ["QUEUED", "101", "1"]
     assert note.startswith("no running worker can take the jobs of shop.make_invoice, shop.remind;")
 
 

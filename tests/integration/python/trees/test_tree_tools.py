@@ -1,6 +1,7 @@
 """Trees in HTTP, in the command line and in searches."""
 
 import json
+import re
 
 import httpx2
 import pytest
@@ -40,10 +41,14 @@ def new_tree(mq, divide):
 def test_http_shows_retries_and_cancels_a_tree(mq, new_tree):
     root, done, _, _ = new_tree()
     with httpx2.Client(base_url=f"http://{mq.address}/groups/tasks", verify=False, timeout=90) as http:
-        assert http.get(f"/trees/{root}").json() == {
+        tree = http.get(f"/trees/{root}").json()
+        assert http.get("/trees").json()["trees"][0]["root"] == root
+        assert tree.pop("waits_for").startswith("a job of divide in the queue default: it is delayed until ")
+        assert tree.pop("enqueued_ms") > 0
+        assert tree == {
             "root": root, "state": "running", "total": 4, "pending": 1, "running": 0, "done": 2, "failed": 1,
-            "cancelled": 0, "expired": 0, "exact": True, "waits_for": None, "ended_ms": None,
-            "topics": ["tasks.queue.default"],
+            "cancelled": 0, "expired": 0, "exact": True, "ended_ms": None,
+            "topics": ["tasks.queue.default"], "task": "parent", "arguments": "", "retryable": 1,
         }  # fmt: skip
         member = http.get(f"/jobs/{done}").json()
         assert (member["tree"], member["enqueued_by"], member["ended"]["tree"]) == (root, root, root)
@@ -75,6 +80,29 @@ def test_the_command_shows_retries_and_cancels_a_tree(mq, new_tree, output_of):
     assert output_of("tree", root, "--cancel", "--wait", code=5).out.splitlines()[1].split()[0] == "cancelled"
     assert "has no tree" in output_of("tree", done, code=1).err
     output_of("tree", root, "--cancel", "--retry", code=2)
+
+
+def test_the_commands_list_trees_and_name_their_roots_and_reasons(mq, new_tree, divide, output_of):
+    assert "there are no trees" in output_of("trees").err
+    root, _, _, delayed = new_tree()
+    failed, done = [divide.using(tree=True).enqueue(number).uuid for number in (0, 1)]
+    mq.work(timeout=0)
+    mq.tree(failed).wait(30)
+    mq.tree(done).wait(30)
+
+    lines = output_of("trees").out.splitlines()
+    assert re.fullmatch(rf"{root}  running  \d+[sm] old", lines[0])
+    assert lines[1:3] == ["  parent()", "  members: 1 pending, 2 done, 1 failed"]
+    assert lines[3].startswith("  waits for a job of divide in the queue default: it is delayed until ")
+    assert [line.split()[0] for line in lines[4:]] == [failed, "divide(0)", "members:", done, "divide(1)", "members:"]
+    assert "there are more trees" in output_of("trees", "--limit=2").err
+    assert [one["root"] for one in json.loads(output_of("trees", "--state=failed", "--format=json").out)] == [failed]
+    assert [one.root for one in mq.list_trees()] == [root, failed, done]
+
+    assert "root: divide(0)\n" in output_of("tree", failed).out
+    assert f"--tree {root} --state pending" in output_of("tree", root).err
+    pending = output_of("jobs", "--tree", root, "--state=pending", "--format=json").out
+    assert [job["uuid"] for job in json.loads(pending)] == [delayed]
 
 
 def test_a_last_step_shows_its_parent_with_the_state_of_the_tree(mq, new_tree, divide, output_of):

@@ -82,6 +82,7 @@ CALLS: dict[str, tuple[str, dict[str, Any], list[str]]] = {
     ),
     "DELETE /groups/{group}/limits/{limit}": ("/groups/shop/limits/a", {}, ["alter_configs group:shop"]),
     "POST /groups/{group}/keys/{hash}/resume": (f"/groups/shop/keys/{'0' * 16}/resume", {}, ["read group:shop"]),
+    "GET /groups/{group}/trees": ("/groups/shop/trees", {}, ["describe group:shop"]),
     "GET /groups/{group}/trees/{root}": (TREE, {}, ["describe group:shop"]),
     "POST /groups/{group}/trees/{root}/cancel": (f"{TREE}/cancel", {}, ["read group:shop"]),
     "POST /groups/{group}/trees/{root}/retry": (f"{TREE}/retry", {}, ["read group:shop"]),

@@ -44,3 +44,31 @@ async def test_a_client_needs_the_right_to_read_every_queue_with_members(
             ("tree.retry", f"shop/{ROOT}"),
             ("tree.cancel", f"shop/{ROOT}"),
         ]
+
+
+async def test_the_list_has_only_the_trees_whose_queues_a_client_may_all_read(tmp_path: Path) -> None:
+    """Neither a hidden tree nor its uuid in a cursor shows, and a hidden tree does not shorten a page."""
+    older, newer, mixed, hidden = [new_uuid(1_700_000_000_000 + number) for number in range(4)]
+    jobs = [("default", uuid, uuid) for uuid in (older, newer, mixed)]
+    jobs += [("payroll", hidden, hidden), ("payroll", new_uuid(1_700_000_000_000), mixed)]
+    async with opened(tmp_path) as site, site.client("root") as root, site.client("alice") as alice:
+        for queue, uuid, tree in jobs:
+            record = {"value": f'{{"task":"a","id":"{uuid}"}}', "headers": {TREE: tree}}
+            assert (await root.post(f"/topics/shop.queue.{queue}/records", json={"records": [record]})).is_success
+            assert (await root.put(f"/groups/shop/queues/shop.queue.{queue}")).is_success
+
+        async def page(query: str = "") -> tuple[list[str], str | None]:
+            answer = (await alice.get(f"/groups/shop/trees?{query}")).json()
+            return [tree["root"] for tree in answer["trees"]], answer["next"]
+
+        await site.allow("allow alice describe group:shop", "allow alice describe topic:shop.queue.payroll")
+        assert await page() == ([], None)
+        await site.allow("allow alice read topic:shop.queue.default")
+        assert await page("limit=1") == ([newer], f"open.{newer}")
+        assert await page(f"limit=1&after=open.{newer}") == ([older], None)
+        await site.allow("allow alice read topic:shop.queue.payroll")
+        assert await page() == ([hidden, mixed, newer, older], None)
+
+        for query in ("after=open.x", "after=x", "limit=0", "limit=201", "state=running"):
+            assert (await alice.get(f"/groups/shop/trees?{query}")).status_code == 400
+        assert (await root.get("/groups/other/trees")).json() == {"trees": [], "next": None}

@@ -15,7 +15,7 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
         return ""
 
     task = job.identity().task
-    lasting = _lasting_obstacles(queue, job, task)
+    lasting = lasting_obstacles(queue, job, task)
     if lasting:
         return f"it is ready, but {', and '.join(lasting)}"
     temporary = _own_obstacle(queue, job) or queue.capacity.limit_reached(job.id.partition)
@@ -39,7 +39,7 @@ def _why_delayed(queue: Queue, job: JobReport) -> str:
     return f"{delayed}, since attempt {job.attempts} has failed" if job.attempts else delayed
 
 
-def _lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[str]:
+def lasting_obstacles(queue: Queue, job: JobReport, task: str | None) -> list[str]:
     """What keeps a ready job from starting until somebody acts: a pause, or the lack of a suitable worker."""
     obstacles = ["its queue is paused"] if queue.state.is_paused else []
     workers = queue.workers.by_name().values()

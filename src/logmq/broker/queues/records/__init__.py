@@ -9,6 +9,7 @@ summaries.py        adds each move to the queue's stored summary, through these 
 activity.py         outcomes and durations by task, release, cause and time
 failed_jobs.py      why each retrying or failed job has failed
 task_names.py       the tasks whose jobs have not ended yet, and so are in no summary
+task_counts.py      how many queued jobs each of those tasks has
 uuids.py            finds a job by its uuid
 buried_uuids.py     the same for jobs of which only a dead letter is left
 job_index.py        finds the messages of a job in a log

@@ -2,7 +2,8 @@
 
 A queue does not know what its jobs call, so it reads their messages when somebody asks, and each message only once.
 A name stays for as long as the queue is loaded, as the counts of the task's jobs do once they have ended.
-The ids of each task's newest jobs are kept as well, to count those that have yet to start.
+task_counts.py counts the queued jobs of each task, up to a limit for the whole queue. The ids of each task's newest
+jobs are kept here, since they tell whether the task has a ready job, and give a count for a task beyond that limit.
 
 The messages are read in *rounds*. A round goes up to where the partitions ended when it began, and may take many calls.
 """
@@ -18,9 +19,10 @@ from typing import NamedTuple
 from logmq.broker.queues.core.job_states import job_state
 from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.letters.dead_letters import DeadLetters
+from logmq.broker.queues.records.task_counts import TaskCounts
 from logmq.broker.queues.state.values import Range
 from logmq.errors import LogMQError
-from logmq.limits import QUEUE_TASK_NAMES_MAX, READ_SIZE, TASK_LIST_EXAMINED_MAX, TASK_QUEUED_COUNTED_MAX
+from logmq.limits import QUEUE_TASK_NAMES_MAX, READ_SIZE, TASK_LIST_EXAMINED_MAX, TASK_NEWEST_JOBS_MAX
 from logmq.model import TopicPartition
 from logmq.runtime.turns import in_turns
 from logmq.wire.job_records import identity_of, task_in
@@ -51,6 +53,7 @@ class TaskNames:
         """For each task, its newest unfinished or failed jobs."""
         self._overflowed: set[str] = set()
         """The tasks that have had more such jobs than are remembered."""
+        self._counts = TaskCounts(queue)
 
         self._queue = queue
         self._dead_letters = dead_letters
@@ -71,12 +74,19 @@ class TaskNames:
 
     async def queued_jobs(self) -> dict[str, QueuedJobs]:
         """All tasks that were found, each with the count of its jobs that are ready or delayed."""
-        has_read_all = not (self._ends or self.is_cut_short)  # the latest round has ended, and has skipped nothing
-        counts = {}
-        async for task, ids in in_turns(list(self._jobs.items()), _TASKS_PER_TURN):
-            number = sum([self._state_of(id) in {JobState.READY, JobState.DELAYED} for id in ids])
-            counts[task] = QueuedJobs(number, is_exact=has_read_all and task not in self._overflowed)
-        return counts
+        async with self._lock:
+            has_read_all = not (self._ends or self.is_cut_short)  # the latest round has ended, and has skipped nothing
+            counted = await self._counts.queued()
+            found = {}
+            async for task, ids in in_turns(list(self._jobs.items()), _TASKS_PER_TURN):
+                number = counted.get(task, 0)
+                is_exact = has_read_all
+                if task in self._counts.uncounted_tasks:
+                    newest_count = sum([self._state_of(id) in {JobState.READY, JobState.DELAYED} for id in ids])
+                    number = max(number, newest_count)
+                    is_exact = has_read_all and task not in self._overflowed
+                found[task] = QueuedJobs(number, is_exact)
+            return found
 
     def ready_tasks(self, is_wanted: Callable[[str], bool]) -> list[str]:
         """The wanted tasks that are known to have a ready job now."""
@@ -129,13 +139,15 @@ class TaskNames:
     async def _forget_finished(self) -> None:
         """Drop the remembered jobs that are finished. A running or failed job stays, since it may be retried."""
         async for task, ids in in_turns(list(self._jobs.items()), _TASKS_PER_TURN):
-            self._jobs[task] = deque([id for id in ids if self._state_of(id) is not None], TASK_QUEUED_COUNTED_MAX)
+            self._jobs[task] = deque([id for id in ids if self._state_of(id) is not None], TASK_NEWEST_JOBS_MAX)
+        await self._counts.tidy()
 
     async def _begin_round(self) -> None:
         """Note where the partitions end now.
 
         All jobs are examined again after a seek or a loss of data. The same happens if a task had more jobs than are
-        remembered and most of the remembered jobs have finished, because older jobs may still wait.
+        remembered and most of the remembered jobs have finished, because older jobs may still wait. It also happens
+        if jobs could not be counted, and there is room for them now.
         """
         queue = self._queue
         logs = queue.context.logs
@@ -145,11 +157,12 @@ class TaskNames:
         self._last_ends = dict(self._ends)
         self._left_count = TASK_LIST_EXAMINED_MAX
         self.is_cut_short = False
-        may_miss_jobs = any(len(self._jobs[task]) < TASK_QUEUED_COUNTED_MAX // 2 for task in self._overflowed)
-        if may_miss_jobs or self._version != queue.state.version:
+        may_miss_jobs = any(len(self._jobs[task]) < TASK_NEWEST_JOBS_MAX // 2 for task in self._overflowed)
+        if may_miss_jobs or self._counts.has_room_again or self._version != queue.state.version:
             self._version = queue.state.version
             self._cursors.clear()
             self._overflowed.clear()
+            self._counts = TaskCounts(queue)
             for ids in self._jobs.values():
                 ids.clear()
 
@@ -166,6 +179,7 @@ class TaskNames:
         for offset, task in tasks.items():
             if task is not None:
                 self._note(task, JobId(index, offset))
+        self._counts.add(index, {offset: task for offset, task in tasks.items() if task and task in self._jobs})
         self._cursors[index] = max(tasks, default=offsets[-1]) + 1
         self._left_count -= len(tasks)
         await asyncio.sleep(0)
@@ -177,7 +191,7 @@ class TaskNames:
         if task not in self._jobs:
             if len(self._jobs) >= QUEUE_TASK_NAMES_MAX:
                 return
-            self._jobs[task] = deque(maxlen=TASK_QUEUED_COUNTED_MAX)
+            self._jobs[task] = deque(maxlen=TASK_NEWEST_JOBS_MAX)
 
         ids = self._jobs[task]
         if self._state_of(id) is not None:

@@ -73,6 +73,10 @@ class LoneRoots:
             self._jobs.remove(packed_number)
             self._numbers.remove(packed_job[: PACKED_ROOT.size])  # a packed job begins with its root's uuid
 
+    def packed_roots(self) -> Iterator[list[bytes]]:
+        """Yield the packed uuids of all lone roots, in steps and in no order."""
+        return self._numbers.keys_in_steps()
+
     def highest_number(self) -> int:
         """The highest number of any of these parts; 0 if there are none."""
         buckets = self._jobs.buckets

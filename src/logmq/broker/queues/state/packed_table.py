@@ -6,10 +6,13 @@ entries of a *bucket* are joined into one string of bytes, which is searched for
     bucket 17:  | key | value | key | value | key | value |
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import batched
+from struct import Struct
 
 _BUCKET_COUNT = 8192
 """With a million entries, a search then takes a few microseconds."""
+_BUCKETS_PER_STEP = 128
 
 
 def _bucket_by_hash(key: bytes) -> int:
@@ -47,6 +50,12 @@ class PackedTable:
     def remove(self, key: bytes) -> None:
         """Remove a key, if the table has it."""
         self._replace_entry(key, b"")
+
+    def keys_in_steps(self) -> Iterator[list[bytes]]:
+        """Yield the keys that the table has at the first step, in no order, and a few buckets at a time."""
+        entry = Struct(f"{self._key_size}s{self._entry_size - self._key_size}x")
+        for buckets in batched(list(self.buckets.values()), _BUCKETS_PER_STEP, strict=False):
+            yield [key for (key,) in entry.iter_unpack(b"".join(buckets))]
 
     def _replace_entry(self, key: bytes, entry: bytes) -> None:
         """Put `entry`, which may be empty, in the place of a key's entry. A new key's place is the bucket's end."""

@@ -8,6 +8,8 @@ waiting.py            waits until jobs have finished or failed
 changing.py           retries and cancels jobs
 tree_retries.py       retries the failed members of a tree
 duplicates.py         what those two mean for a duplicate
+tree_roots.py         the task and the arguments of a tree's root
+tree_waits.py         why the pending members of a tree do not start
 overtaking.py         whether a retry would run an event after later events of its key
 chosen_jobs.py        the jobs in some states, noted before any of them is changed
 search_logs.py        reads a log backwards for a search, a block at a time

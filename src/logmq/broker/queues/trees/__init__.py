@@ -8,6 +8,7 @@ unread.py          finds the members among the messages that the queues have not
 member_counts.py   keeps their numbers in little memory
 unqueued.py        finds the members that were sent to a deleted queue
 cancelling.py      cancels the members of cancelled trees
+listing.py         chooses the trees for a page of their list
 expiry.py          forgets trees that have ended
 
 A tree is named by its `root`, the uuid of its root job. It is *open* until a check finds that it has ended, and a late

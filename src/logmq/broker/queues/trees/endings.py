@@ -30,7 +30,7 @@ from logmq.broker.queues.trees.unqueued import UnqueuedMembers
 from logmq.broker.queues.trees.unread import UnreadMembers
 from logmq.errors import LogMQError
 from logmq.limits import QUEUE_RETRY_S
-from logmq.wire.trees import ALL_OUTBOXES
+from logmq.wire.trees import ALL_OUTBOXES, UNREAD_MEMBERS
 
 _TREES_PER_STEP = 500
 
@@ -175,7 +175,7 @@ class Endings:
         if self._ledger.is_active(root):
             return None
         if self._unread.count_of(root):
-            return "members that their queue has not read yet"
+            return UNREAD_MEMBERS
         if root not in self._quiet:
             return None
         if self._unqueued.is_waiting(root):

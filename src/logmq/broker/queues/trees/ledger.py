@@ -48,6 +48,10 @@ class Ledger:
         """Whether a queue has read the job with this uuid as the root of a tree."""
         return any(part.has_root for part in self.parts_of(root).values())
 
+    def lacks_root(self, root: str) -> bool:
+        """Whether an ended tree would be done, although no queue has read its root. Such a tree counts as unknown."""
+        return not self.has_root(root) and self.outcome_of(root) == "done"
+
     def is_cancelled(self, root: str) -> bool:
         """Whether a tree has been cancelled. Any one of its parts may store that."""
         return any(part.is_cancelled for part in self.parts_of(root).values())

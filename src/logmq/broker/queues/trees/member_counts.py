@@ -1,7 +1,7 @@
 """The numbers of members by tree, in 20 bytes for each tree, since a backlog may have millions of roots."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from struct import Struct
 
 from logmq.broker.queues.state.packed_roots import PACKED_ROOT, pack_root, unpack_root
@@ -34,6 +34,10 @@ class MemberCounts:
         """How many members a tree has."""
         packed_root = pack_root(root) if self._table else None  # an empty table saves the packing
         return 0 if packed_root is None else self._count_of(packed_root)
+
+    def packed_roots(self) -> Iterator[list[bytes]]:
+        """Yield the packed roots of all trees with members, in steps and in no order."""
+        return self._table.keys_in_steps()
 
     def add(self, packed: bytes) -> None:
         """Add packed counts."""

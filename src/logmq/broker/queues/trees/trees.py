@@ -4,7 +4,7 @@ A tree is a root job and all the jobs that it has started, which are its *member
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 
@@ -16,6 +16,7 @@ from logmq.broker.queues.trees.cancelling import Cancelling, check_state
 from logmq.broker.queues.trees.endings import Endings
 from logmq.broker.queues.trees.expiry import Expiry
 from logmq.broker.queues.trees.ledger import Ledger
+from logmq.broker.queues.trees.listing import Listing, Place
 from logmq.broker.queues.trees.outbox_checks import OutboxChecks
 from logmq.broker.queues.trees.unqueued import UnqueuedMembers
 from logmq.broker.queues.trees.unread import UnreadMembers
@@ -23,7 +24,7 @@ from logmq.broker.waiting import KeyedWaiters
 from logmq.errors import LogMQError, UnknownJob
 from logmq.limits import OUTBOX_REPORT_INTERVAL_S
 from logmq.wire.jobs import JobId
-from logmq.wire.trees import ALL_OUTBOXES, TreeCounts, TreeReport
+from logmq.wire.trees import ALL_OUTBOXES, ListedTreeState, TreeCounts, TreePage, TreeReport
 
 _CHECK_TIME_MAX_S = OUTBOX_REPORT_INTERVAL_S + 1
 """How long a question about an unknown tree waits for the relays of the group's outboxes."""
@@ -265,14 +266,36 @@ class Trees:
             if obstacle is not None:  # the tree is still unknown, but may be in an outbox
                 return TreeReport(root, TreeCounts(), is_exact=False, waits_for=obstacle)
 
+        if self.endings.ended_ms(root) is not None and self.ledger.lacks_root(root):
+            raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
+        return self._described(root)
+
+    async def page(
+        self, topics: Collection[str], state: ListedTreeState | None, after: Place | None, count_max: int
+    ) -> TreePage:
+        """Describe the next trees that have members only in the queues for `topics`. Raises: LogMQError."""
+        queues = [queue for queue in self._queues() if queue.state.topic in topics]
+        await self.endings.check(self.endings.unchecked())  # this also finds the trees that no queue has read
+        listing = Listing(self.ledger, self._unread, queues)
+        places = await listing.places(state, after, count_max + 1)  # one more tells whether a page follows
+        _check_open(queues)
+
+        reports = [self._described(place.root) for place in places[:count_max]]
+        # Meanwhile, a tree may have expired or got members in another queue.
+        listed = [report for report in reports if report.topics and set(report.topics).issubset(topics)]
+        return TreePage(listed, places[count_max - 1].cursor if len(places) > count_max else None)
+
+    def has_unread_members(self, root: str, queue: Queue) -> bool:
+        """Whether the last search has found members of a tree among the messages that a queue has not read."""
+        return queue in self._unread.queues_with(root)
+
+    def _described(self, root: str) -> TreeReport:
+        """A tree as the last check has left it."""
         endings = self.endings
         ended_ms = endings.ended_ms(root)
         has_ended = ended_ms is not None
-        # Without its root, a tree must not be reported as done.
-        if has_ended and not self.ledger.has_root(root) and self.ledger.outcome_of(root) == "done":
-            raise UnknownJob(f"group {self._group} has no tree {root}: some jobs name it, but it is not a known root")
-
-        queues = [*self.ledger.parts_of(root), *self._unread.queues_with(root)]
+        parts = self.ledger.parts_of(root)
+        queues = [*parts, *self._unread.queues_with(root)]
         may_have_more = not has_ended and endings.may_have_more(root)  # members that no queue has read
         return TreeReport(
             root,
@@ -283,15 +306,14 @@ class Trees:
             waits_for=None if has_ended else endings.obstacle(root),
             ended_ms=ended_ms,
             topics=sorted({queue.state.topic for queue in queues}),
+            retryable_count=sum([part.failed for part in parts.values()]),
         )
 
     async def _is_known(self, root: str) -> bool:
         """Check whether a tree has ended, and return whether any queue has a part of it, or an unread member."""
         queues = self._queues()
         await self.endings.check([root])
-        for queue in queues:
-            if queue.closed is not None:  # it has forgotten its jobs
-                raise queue.closed.with_traceback(None)
+        _check_open(queues)
         return bool(self.ledger.parts_of(root)) or self._unread.count_of(root) > 0
 
     async def _wait_for_arrival(self, root: str) -> str | None:
@@ -336,3 +358,10 @@ class Trees:
             self.endings.doubt_outboxes([root])
         self._note_changed(root, may_have_grown=True)
         return await self._report_now(root)
+
+
+def _check_open(queues: list[Queue]) -> None:
+    """Raise the reason for which any of these queues was closed, since such a queue has forgotten its jobs."""
+    for queue in queues:
+        if queue.closed is not None:
+            raise queue.closed.with_traceback(None)

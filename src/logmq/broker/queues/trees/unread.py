@@ -9,7 +9,7 @@ A *stretch* is what one read has found. Its `window` has the messages, or is Non
 
 import asyncio
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
@@ -86,6 +86,11 @@ class UnreadMembers:
     def queues_with(self, root: str) -> list[Queue]:
         """The queues that have unread members of a tree."""
         return [queue for queue, backlog in self._backlogs.items() if backlog.counts.of(root)]
+
+    def packed_roots_in(self, queue: Queue) -> Iterator[list[bytes]]:
+        """Yield the packed roots of the trees that have unread members in a queue, in steps and in no order."""
+        if queue in self._backlogs:
+            yield from self._backlogs[queue].counts.packed_roots()
 
     async def search(self, queues: Sequence[Queue]) -> None:
         """Update the counts and `damage` from the unread messages of these queues. Raises: LogMQError.

@@ -260,6 +260,7 @@ EXAMPLES: Mapping[tuple[str, str], Example] = {
         body={"rate": 2}, answer={"limit": "crm", "max_in_progress": None, "rate": 2.0}
     ),
     ("GET", "/tasks"): Example(answer={"tasks": [_TASK]}),
+    ("GET", "/groups/{group}/trees"): Example(query="state=open", answer={"trees": [], "next": None}),
     ("GET", "/outboxes"): Example(answer={"outboxes": [_OUTBOX]}),
     ("PUT", "/groups/{group}/outboxes/{outbox}"): Example(
         body={"backlog": 2, "oldest_age_ms": 40}, answer={"cancel": [], "adopt": []}

@@ -29,6 +29,7 @@ from logmq.runtime.turns import in_turns
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.http.schedules import TASK_SCHEDULE_PREFIX
 from logmq.wire.http.tasks import (
+    PENDING_STATES,
     ApplicationQuery,
     ChangedJobs,
     FailureList,
@@ -235,7 +236,8 @@ async def search_jobs(request: Request) -> Response:
     if not topics:
         return answer_json(FoundJobs([], None))
 
-    wanted = _selection(query, [query.state] if query.state else [])
+    states: list[str] = [query.state] if query.state else []
+    wanted = _selection(query, list(PENDING_STATES) if query.state == "pending" else states)
     search = context_of(request).broker.queues.search
     return answer_json(await search.page(query.group, topics, wanted, query.after, query.limit))
 

@@ -1,9 +1,13 @@
-"""Trees of jobs: their counts, and cancelling and retrying all their members."""
+"""Trees of jobs: their list, their counts, and cancelling and retrying all their members."""
+
+from contextlib import suppress
+from uuid import UUID
 
 from starlette.requests import Request
 from starlette.responses import Response
 
-from logmq.errors import InvalidJobId, UnknownJob
+from logmq.broker.groups.offsets import check_group_name
+from logmq.errors import InvalidJobId, UnknownGroup, UnknownJob
 from logmq.protocols.http.access.sessions import access_of
 from logmq.protocols.http.calls.auditing import about
 from logmq.protocols.http.context import context_of
@@ -13,9 +17,28 @@ from logmq.protocols.http.requests.bodies import answer_json, query_of
 from logmq.protocols.http.requests.long_poll import cancel_on_disconnect
 from logmq.security.access import Operation, ResourceType
 from logmq.wire.http.queues import JobCount
-from logmq.wire.http.trees import TreeAnswer, TreeCancelQuery, TreeQuery
+from logmq.wire.http.trees import TreeAnswer, TreeCancelQuery, TreeList, TreeListQuery, TreeQuery
 from logmq.wire.job_records import as_uuid
-from logmq.wire.trees import TreeReport
+from logmq.wire.trees import TreePage, TreeReport
+
+_UUID_WITH_TIME = 7
+"""The version of the uuids that begin with their time."""
+
+
+async def list_trees(request: Request) -> Response:
+    """List the trees of an application with their roots and counts, the open and the failed ones first."""
+    query = query_of(request, TreeListQuery)
+    group = check_group_name(request.path_params["group"])
+    queues = context_of(request).broker.queues
+    access = access_of(request)
+    page = TreePage([], None)
+    with suppress(UnknownGroup):  # an application without queues has no trees
+        topics = await queues.topics_of(group, None)
+        readable = [topic for topic in topics if access.may(Operation.READ, ResourceType.TOPIC, topic)]
+        seen = [topic for topic in readable if access.may(Operation.DESCRIBE, ResourceType.TOPIC, topic)]
+        if seen:
+            page = await queues.trees.page(group, seen, query.state, query.after, query.limit)
+    return answer_json(TreeList(list(map(_answer, page.trees)), page.next))
 
 
 async def describe_tree(request: Request) -> Response:
@@ -25,7 +48,7 @@ async def describe_tree(request: Request) -> Response:
     async with cancel_on_disconnect(context_of(request), request.receive):
         if timeout_ms:
             await _check_rights(request, group, root)
-        report = await _permitted_report(request, group, root, timeout_ms)
+        report = await _permitted_report(request, group, root, timeout_ms, with_details=True)
     access_of(request).require(Operation.DESCRIBE, ResourceType.GROUP, group)  # it may have been revoked meanwhile
     return answer_json(_answer(report))
 
@@ -61,11 +84,13 @@ async def _check_rights(request: Request, group: str, root: str) -> None:
         await _permitted_report(request, group, root)
 
 
-async def _permitted_report(request: Request, group: str, root: str, wait_ms: int = 0) -> TreeReport:
+async def _permitted_report(
+    request: Request, group: str, root: str, wait_ms: int = 0, *, with_details: bool = False
+) -> TreeReport:
     """A tree whose queues the client may all read. Raises: UnknownGroup, UnknownJob, NotAuthorized."""
     unseen = f"group {group} has no tree {root} in the queues that you may see"
     try:
-        report = await context_of(request).broker.queues.trees.report(group, root, wait_ms)
+        report = await context_of(request).broker.queues.trees.report(group, root, wait_ms, with_details=with_details)
     except UnknownJob:
         if access_of(request).limited:
             raise UnknownJob(unseen) from None
@@ -95,4 +120,14 @@ def _answer(report: TreeReport) -> TreeAnswer:
         waits_for=report.waits_for,
         ended_ms=report.ended_ms,
         topics=report.topics,
+        task=report.root_job.task,
+        arguments=report.root_job.arguments,
+        enqueued_ms=report.root_job.enqueued_ms or _time_in(report.root),
+        retryable=counts.failed if report.retryable_count is None else report.retryable_count,
     )
+
+
+def _time_in(root: str) -> int | None:
+    """When a root was enqueued, if its uuid tells. That outlasts the root's message."""
+    uuid = UUID(root)
+    return uuid.time if uuid.version == _UUID_WITH_TIME else None

@@ -231,6 +231,37 @@ test("an incident", async () => {
   shrink();
 });
 
+/** Imports that are done, have failed, and are stuck behind a paused queue. Returns the root of the last. */
+async function seedTrees(broker: Api): Promise<string> {
+  const path = (queue: string) => `/groups/tasks/queues/tasks.queue.${queue}`;
+  let root = "";
+  for (const [folder, age_min, done, failed, pending] of [["acme/2026-05", 190, 24, 0, 0], ["globex/2026-06", 75, 15, 2, 0], ["initech/2026-06", 42, 9, 1, 5]] as const) {
+    root = crypto.randomUUID();
+    const job = (task: string, id: string, argument: string) => ({ value: { task, id, args: [argument] }, headers: { "logmq-job-tree": root }, timestamp_ms: Date.now() - age_min * 60_000 });
+    const files = Array.from({ length: done + failed + pending }, (_, index) => job("shop.parse_file", crypto.randomUUID(), `orders-${index + 1}.csv`));
+    await broker.call("POST", "/topics/tasks.queue.imports/records", { records: [job("shop.import_folder", root, folder), ...files] });
+    for (let index = 0; index <= done + failed; index += 1) {
+      const { receipt } = (await broker.call<{ jobs: { receipt: string }[] }>("POST", `${path("imports")}/take?timeout_ms=20000`)).jobs[0]!;
+      await (index <= done ? broker.call("POST", `${path("imports")}/done`, { receipt }) : broker.call("POST", `${path("imports")}/reject`, { receipt, reason: "ValueError: the column 'sku' is missing" }));
+    }
+  }
+  await broker.call("POST", `${path("imports")}/pause`);
+  return root;
+}
+
+test("trees", async () => {
+  const broker = await Broker.start();
+  const root = await seedTrees(broker);
+  const shots: Shot[] = [
+    ["trees", "#/tasks/trees", (view) => view.rows("Trees").first().waitFor()],
+    ["tree", `#/tasks/jobs?tree=${root}`, (view) => view.rows("Jobs").first().waitFor()],
+    ["retry-tree", `#/tasks/jobs?tree=${root}`, clickButton("Retry tree…")],
+  ];
+  await shoot(shots, broker.url);
+  await broker.remove();
+  shrink();
+});
+
 test("an empty broker", async () => {
   const broker = await Broker.start();
   for (const scheme of ["light", "dark"] as const) {

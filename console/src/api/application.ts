@@ -4,8 +4,8 @@ import { call, query, segment } from "./client";
 import { follow } from "./events";
 import type { Outbox, RefusedRow } from "./outboxes";
 import type { JobAction } from "./queues";
-import { BY_ATTEMPTS, type FailureList, type JobFilter, type Scope, type TaskHistory } from "./tasks";
-import type { ListedState, Schemas } from "./types";
+import { BY_ATTEMPTS, type FailureList, type FoundJob, type JobFilter, type Scope, type TaskHistory } from "./tasks";
+import type { Job, ListedState, Schemas } from "./types";
 
 export const getTaskList = (scope: Scope, signal: AbortSignal) => call<Schemas["TaskList"]>(`/tasks${query({ ...scope })}`, { signal });
 
@@ -15,6 +15,21 @@ export const getTaskHistory = (scope: Scope, task: string, signal: AbortSignal) 
 
 export const getFailures = (scope: Scope, task: string, release: string, signal: AbortSignal) =>
   call<FailureList>(`/failures${query({ ...scope, task, release, attempts: "true" })}`, { signal });
+
+/** A job that a search has found, as it is now. */
+export async function getJobState(group: string, found: FoundJob, signal: AbortSignal): Promise<FoundJob> {
+  const path = `/groups/${segment(group)}/queues/${segment(found.topic)}/jobs/${segment(found.id)}?secrets=false`;
+  const { state, attempts, worker, error, time_ms, record, ended = null, waits_for = null } = await call<Job>(path, { signal });
+  const enqueued_ms = record?.timestamp_ms ?? (found.ended ? null : found.time_ms);
+  return {
+    ...found,
+    ...{ state, worker, ended, waits_for },
+    attempts: ended?.attempts ?? attempts,
+    error: error ?? ended?.error ?? null,
+    time_ms: ended?.finished_ms ?? enqueued_ms,
+    due_ms: state === "delayed" || state === "waiting" ? time_ms : null,
+  };
+}
 
 /** What to do with the matches of a filter that are in some states. `topic` takes the place of the filter's queue. */
 export interface JobChange {
@@ -45,6 +60,10 @@ export const changeJobs = (change: JobChange, confirmed: { preview: string; out_
 export type Tree = Schemas["TreeAnswer"];
 
 const treePath = (group: string, root: string) => `/groups/${segment(group)}/trees/${segment(root)}`;
+
+/** An empty `state` stands for all, and an empty `after` for the first page. */
+export const getTrees = (group: string, state: string, after: string, signal: AbortSignal) =>
+  call<Schemas["TreeList"]>(`/groups/${segment(group)}/trees${query({ state, after })}`, { signal });
 
 export const getTree = (group: string, root: string, signal: AbortSignal) => call<Tree>(treePath(group, root), { signal });
 

@@ -25,6 +25,7 @@ export const MENU: MenuGroup[] = [
     pages: [
       { title: "Tasks", icon: "tasks", path: ["tasks"], shortcut: "k" },
       { title: "Jobs", icon: "search", path: ["tasks", "jobs"], shortcut: "j" },
+      { title: "Trees", icon: "trees", path: ["tasks", "trees"], shortcut: "e" },
       { title: "Workers", icon: "system", path: ["tasks", "workers"], shortcut: "w" },
       { title: "Queues", icon: "queues", path: ["queues"], shortcut: "q" },
       { title: "Schedules", icon: "clock", path: ["schedules"], shortcut: "p" },

@@ -35,7 +35,7 @@ test("the menu is grouped, marks the current page, and keeps the chosen applicat
   const pagesOf = (name: string) => menu.getByRole("group", { name }).getByRole("link").allInnerTexts();
   await view.goto("#/tasks/jobs?group=other");
   expect(await Promise.all(["Jobs", "Events", "Administration"].map(pagesOf))).toEqual([
-    ["Tasks", "Jobs", "Workers", "Queues", "Schedules"],
+    ["Tasks", "Jobs", "Trees", "Workers", "Queues", "Schedules"],
     ["Topics", "Groups", "Schemas"],
     ["Access", "Settings"],
   ]);

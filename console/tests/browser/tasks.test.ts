@@ -28,7 +28,7 @@ test("the overview begins with the jobs of the application", async () => {
   const view = await openConsole({ url: broker.url });
   await view.goto("#/");
   const first = view.page.locator(".panel").first();
-  await expect.poll(() => first.innerText()).toMatch(/Jobs of tasks\s+6 done in the last hour\s+1 failed, 1 retried\s+0 ready, 2 running, 1 delayed/);
+  await expect.poll(() => first.innerText()).toMatch(/Jobs of tasks\s+6 done in the last hour\s+1 failed in the last hour, 1 retried\s+0 ready, 2 running, 1 delayed/);
   await expectUsable(view);
 });
 

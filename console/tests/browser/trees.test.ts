@@ -35,7 +35,7 @@ test("a member leads to the job that has enqueued it, and to its tree", async ()
   await dialog.getByRole("link", { name: "all that this job has started" }).click();
 
   const tree = view.page.getByRole("region", { name: "Tree" });
-  await expect.poll(() => tree.innerText()).toMatch(/2 of 4 ended\s+1 pending\s+1 running\s+1 done\s+1 failed.*unzip <b>not an archive<\/b>/s);
+  await expect.poll(() => tree.innerText()).toMatch(/2 of 4 ended\s+1 pending\s+1 running\s+1 done\s+1 failed.*unzip\s+<b>not an archive<\/b>/s);
   expect(await tree.getByRole("progressbar").evaluate((bar: HTMLProgressElement) => bar.position)).toBe(0.5);
   await expect.poll(() => view.rows("Jobs").count()).toBe(4);
   expect(await view.complaints()).toEqual([]);

@@ -26,13 +26,14 @@ QUICK = (
     "tasks.test.ts",
     "application.test.ts",
     "trees.test.ts",
+    "stuck-work.test.ts",
 )
 """The files of console/tests/browser that `make test-extra` runs."""
 CONSEQUENCES = ("actions.test.ts", "statements.test.ts", "frameworks.test.ts")
 """The files that check that buttons do what their dialogs say, and that screens say what is true."""
 SIZE_MAX = 67_000
 """Bytes that a browser loads for the first page, compressed. Readers on a slow line wait for each of them."""
-ON_DEMAND_SIZE_MAX = 58_800
+ON_DEMAND_SIZE_MAX = 61_000
 """The same for all screens together that are loaded when they are first shown."""
 
 

@@ -132,13 +132,24 @@ function JobDetails({ queue, job }: { queue: QueueName; job: JobWithTexts }) {
       )}
       {job.bookmarkText !== undefined && <JsonPart title="Bookmark" text={job.bookmarkText} />}
       {job.progressText !== undefined && <JsonPart title="Progress" text={job.progressText} />}
-      {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
+      <Result job={job} />
       {error && !whyNotStarted && <LastError error={error} />}
       {ended?.unique && <Original queue={queue} merged={job} />}
       {hasParents(job) && <Parents queue={queue} job={job} />}
       {history.length > (ended ? 1 : 0) && <Attempts history={history} />}
       {job.record ? <Contents record={job.record} fileName={`job-${job.id}`} /> : job.in_queue && <Notice>Its message is no longer stored.</Notice>}
     </div>
+  );
+}
+
+/** The result of a job, if it has one, and a warning if that is not what the task has returned. */
+function Result({ job }: { job: JobWithTexts }) {
+  const problem = job.result_problem ?? job.ended?.result_problem;
+  return (
+    <>
+      {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
+      {problem && <Notice tone="warn">The job is done, but {problem}</Notice>}
+    </>
   );
 }
 
@@ -157,7 +168,7 @@ function Original({ queue, merged }: { queue: QueueName; merged: JobWithTexts })
       <Notice>
         This call was merged into another job, which is <StateBadge state={job.state} />
       </Notice>
-      {job.resultText !== undefined && <JsonPart title="Result" text={job.resultText} fileName={`result-${job.id}.json`} />}
+      <Result job={job} />
       {job.error && <LastError error={job.error} />}
     </>
   );

@@ -10,7 +10,7 @@ const REFRESH_MS = 10_000;
 
 const isSet = (override: Override) => override.max_in_progress !== null || override.rate !== null;
 
-function numbersText({ max_in_progress, rate }: Override): string {
+export function numbersText({ max_in_progress, rate }: Override): string {
   return [max_in_progress && `${max_in_progress} at once`, rate && `${rate} per second`].filter(Boolean).join(" and ");
 }
 

@@ -1,4 +1,4 @@
-/** The tasks, failures, jobs and workers of one application, across its queues. */
+/** The tasks, failures, jobs, trees and workers of one application, across its queues. */
 
 import { getOutboxes, type Outbox } from "../../api/outboxes";
 import { getQueues } from "../../api/queues";
@@ -16,22 +16,23 @@ import { tasksLink } from "./links";
 import { outboxCount, OutboxSection } from "./outboxes";
 import { RunNow } from "./run-now";
 import { TaskOverview } from "./task-overview";
+import { TreeList } from "./tree-list";
 import { WorkerTable } from "./worker-table";
 import "../../styles/tasks.css";
 
 const REFRESH_MS = 3000;
-const TITLES = { "": "Tasks", jobs: "Jobs", workers: "Workers" };
+const TITLES = { "": "Tasks", jobs: "Jobs", trees: "Trees", workers: "Workers" };
 
-/** The page of tasks, of jobs or of workers, as `tab` says, for the application and the queue that `query` names. */
+/** The page of tasks, of jobs, of trees or of workers, as `tab` says, for the application and the queue that `query` names. */
 export function ApplicationScreen({ tab, query }: { tab: string | undefined; query: URLSearchParams }) {
   const { data, error, reload } = useResource("queues", (signal) => getQueues(signal), REFRESH_MS);
   const allOutboxes = useResource("outboxes", (signal) => getOutboxes("", signal), REFRESH_MS);
-  const shown = tab === "jobs" || tab === "workers" ? tab : "";
+  const shown = tab === "jobs" || tab === "trees" || tab === "workers" ? tab : "";
   if (data.value === null) return <Page title={TITLES[shown]}>{error.value === null ? <Waiting /> : <Problem error={error.value} onRetry={reload} />}</Page>;
 
   const applications = [...new Set(data.value.filter(isTaskQueue).map((row) => row.group))];
   const usual = applications.includes(TASK_GROUP) ? TASK_GROUP : (applications[0] ?? TASK_GROUP);
-  const scope: Scope = { group: query.get("group") ?? usual, queue: query.get("queue") ?? "" };
+  const scope: Scope = { group: query.get("group") ?? usual, queue: shown === "trees" ? "" : (query.get("queue") ?? "") }; // a tree spans queues
   const queues = data.value.filter((row) => row.group === scope.group);
   const chosen = queues.filter((row) => scope.queue === "" || queueName(row) === scope.queue);
   const known = allOutboxes.data.value ?? [];
@@ -43,19 +44,21 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
   const choose = (other: Scope) => go(tasksLink(shown, other, Object.fromEntries(new URLSearchParams(location.hash.split("?")[1]))));
   const key = `${scope.group} ${scope.queue}`;
   const task = shown === "" ? (query.get("task") ?? "") : "";
+  const treeState = query.get("state") ?? "";
   const actions = (
     <>
       {task !== "" && <RunNow key={`${key} ${task}`} scope={scope} task={task} />}
       {groups.length > 1 && (
         <Select label="Application" value={scope.group} options={groups.map((group) => [group, group])} onChange={(group) => go(tasksLink(shown, { group, queue: "" }))} />
       )}
-      {(names.length > 1 || scope.queue !== "") && (
+      {shown !== "trees" && (names.length > 1 || scope.queue !== "") && (
         <Select label="Queue" value={scope.queue} options={[["", "All queues"], ...names.map((name) => [name, name] as const)]} onChange={(queue) => choose({ ...scope, queue })} />
       )}
     </>
   );
   const above = task === "" ? {} : { above: { title: "Tasks", href: tasksLink("", scope) } };
-  const counts = queues.length > 0 && <Counts scope={scope} queues={chosen} outboxes={outboxes} />;
+  // Beside the title "Trees", the counts of jobs would be taken for those of trees.
+  const counts = queues.length > 0 && shown !== "trees" && <Counts scope={scope} queues={chosen} outboxes={outboxes} />;
   const facts = task === "" ? counts : <a href={tasksLink("jobs", scope, { task })}>all its jobs</a>;
   return (
     <Page title={task || TITLES[shown]} {...above} facts={facts} actions={actions}>
@@ -68,6 +71,7 @@ export function ApplicationScreen({ tab, query }: { tab: string | undefined; que
         ))}
       {shown === "" && <TaskOverview key={`${key} ${task}`} scope={scope} task={task} release={query.get("release") ?? ""} />}
       {shown === "jobs" && <JobSearch key={key} scope={scope} query={query} />}
+      {shown === "trees" && <TreeList key={`${key} ${treeState}`} group={scope.group} state={treeState} />}
       {shown === "workers" && outboxes.map((outbox) => <OutboxSection key={`${key} ${outbox.name}`} outbox={outbox} onChange={allOutboxes.reload} />)}
       {shown === "workers" && <WorkerTable key={key} scope={scope} />}
     </Page>

@@ -48,7 +48,7 @@ function Summary({ group, queues, withChart }: { group: string; queues: QueueRow
           <b>{hour ? count(total(hour.done)) : "–"}</b> done in the last hour
         </p>
         <p class={`figure${hour?.failed.some(Boolean) ? " figure-bad" : ""}`}>
-          <b>{hour ? count(total(hour.failed)) : "–"}</b> failed{hour && `, ${count(total(hour.retried))} retried`}
+          <b>{hour ? count(total(hour.failed)) : "–"}</b> failed in the last hour{hour && `, ${count(total(hour.retried))} retried`}
         </p>
         <p class="figure">
           <b>{sum("ready")}</b> ready, {sum("running")} running, {sum("delayed")} delayed{queues.some((queue) => queue.waiting > 0) && `, ${sum("waiting")} waiting`}

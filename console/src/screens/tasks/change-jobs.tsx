@@ -31,6 +31,7 @@ const stateOf = ({ state, release, failure }: JobFilter) => (BY_ATTEMPTS[state]?
 
 /** The states that a filter can find in the queues, and those of them that an action begins with. */
 function statesOf(action: JobAction, filter: JobFilter): { possible: ListedState[]; first: ListedState[] } {
+  if (filter.state === "pending") return { possible: USUAL.cancel, first: action === "retry" ? ["delayed"] : USUAL.cancel };
   const only = stateOf(filter);
   if (only !== "") return { possible: [only], first: [only] };
   if (filter.state !== "retrying") return { possible: JOB_STATES, first: USUAL[action] };

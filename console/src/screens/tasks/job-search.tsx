@@ -22,10 +22,10 @@ import { actionsOf, Confirm, verbOf, type Question } from "../queue/job-actions"
 import { StateBadge } from "../queue/state-badge";
 import { Marked } from "../topic/payload-view";
 import { applies, ChangeJobs, useMayChange } from "./change-jobs";
-import { keyOf, useFoundJobs } from "./found-jobs";
+import { keyOf, useFollowing, useFoundJobs } from "./found-jobs";
 import { TreeSection } from "./tree";
 
-const STATES = ["ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "acknowledged", "retried"];
+const STATES = ["pending", "ready", "delayed", ...Object.keys(BY_ATTEMPTS), "waiting", "running", "done", "failed", "cancelled", "expired", "duplicate", "acknowledged", "retried"];
 const FIELDS = ["search", "argument", "task", "state", "since", "until", "release", "failure", "schedule", "key", "tree"] as const;
 /** Only links set these. */
 const LINKED_FIELDS = ["failure", "schedule", "key", "tree"] as const;
@@ -51,7 +51,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
   const fields = JSON.parse(question) as Fields;
   useEffect(() => remember({ ...scope, ...fields, job: open.value ?? "" }), [question, open.value]);
 
-  const { filter, jobs, after, searched_to_ms, isRunning, error, stop, resume, restart } = useFoundJobs(question, () => filterOf(scope, fields));
+  const { filter, jobs, after, searched_to_ms, isRunning, error, stop, resume, restart, replace } = useFoundJobs(question, () => filterOf(scope, fields));
   const { sinceProblem, untilProblem } = parsePeriod(fields.since, fields.until, brokerNow());
   const isValid = !sinceProblem && !untilProblem;
   const mayChange = useMayChange(scope.group);
@@ -94,7 +94,7 @@ export function JobSearch({ scope, query }: { scope: Scope; query: URLSearchPara
       )}
       {error !== null && <Problem error={error} onRetry={resume} />}
       {jobs.length > 0 && (
-        <Grid name="found" label="Jobs" columns={columnsOf(fields.search)} rows={jobs} keyOf={keyOf} onOpen={(job) => (open.value = keyOf(job))} rowHeight={54} narrowRowHeight={84} />
+        <Grid name="found" label="Jobs" columns={columnsOf(scope.group, fields.search, replace)} rows={jobs} keyOf={keyOf} onOpen={(job) => (open.value = keyOf(job))} rowHeight={54} narrowRowHeight={84} />
       )}
       {jobs.length === 0 && after === null && (
         <Empty icon="search" title="No matching jobs.">
@@ -192,7 +192,21 @@ function OpenJob({ group, place, mayChange, onChange, onClose }: OpenJobProps) {
   return <JobDialog queue={{ group, topic }} id={id} listed={undefined} buttons={buttons} onClose={onClose} />;
 }
 
-function columnsOf(search: string): Column<FoundJob>[] {
+/** The state of a job, which follows the job. */
+function State({ group, job, onChange }: { group: string; job: FoundJob; onChange: (job: FoundJob) => void }) {
+  useFollowing(group, job, onChange);
+  return (
+    <div class="two-lines">
+      <span>
+        <StateBadge state={job.ended?.outcome === "retried" ? "retried" : job.state} /> <span class="quiet">{noteOf(job)}</span>
+      </span>
+      {job.waits_for && <span class="quiet">for {job.waits_for}</span>}
+      {job.error && !job.waits_for && job.ended?.outcome !== "done" && <span class="quiet">{partsOfError(job.error).summary}</span>}
+    </div>
+  );
+}
+
+function columnsOf(group: string, search: string, onChange: (job: FoundJob) => void): Column<FoundJob>[] {
   const words = search.toLowerCase().split(/\s+/).filter(Boolean);
   const marked = (text: string) => <Marked text={text} found={words.find((word) => text.toLowerCase().includes(word)) ?? ""} />;
   const call = (job: FoundJob) => (
@@ -205,15 +219,7 @@ function columnsOf(search: string): Column<FoundJob>[] {
       </div>
     </div>
   );
-  const state = (job: FoundJob) => (
-    <div class="two-lines">
-      <span>
-        <StateBadge state={job.ended?.outcome === "retried" ? "retried" : job.state} /> <span class="quiet">{noteOf(job)}</span>
-      </span>
-      {job.waits_for && <span class="quiet">for {job.waits_for}</span>}
-      {job.error && !job.waits_for && job.ended?.outcome !== "done" && <span class="quiet">{partsOfError(job.error).summary}</span>}
-    </div>
-  );
+  const state = (job: FoundJob) => <State group={group} job={job} onChange={onChange} />;
   const time = ({ time_ms, ended }: FoundJob) =>
     time_ms !== null && (
       <time title={timestamp(time_ms)}>

@@ -6,6 +6,7 @@ import { getFailures, getTaskHistory } from "../../api/application";
 import type { Scope } from "../../api/tasks";
 import { useResource } from "../../resource";
 import { Notice, Problem } from "../../ui/page";
+import { ActiveOverrides } from "./active-overrides";
 import { Activity } from "./activity";
 import { useMayChange } from "./change-jobs";
 import { Failures } from "./failures";
@@ -45,6 +46,7 @@ export function TaskOverview({ scope, task, release }: Props) {
   const releaseLink = (chosen: string) => tasksLink("", scope, { task, release: chosen === release ? "" : chosen });
   return (
     <>
+      <ActiveOverrides group={scope.group} task={task} />
       {history.error.value !== null && <Problem error={history.error.value} onRetry={history.reload} />}
       {hasRun && <Activity history={activity} withDurations={task !== ""} isResolved={failed?.all.job_count === 0 && unreadable.length === 0} />}
       {hasRun && activity.releases.length > 0 && <Releases releases={activity.releases} failed={failed?.all.releases ?? null} chosen={release} linkOf={releaseLink} />}

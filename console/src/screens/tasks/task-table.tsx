@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { getTaskList } from "../../api/application";
 import type { Scope, TaskRow } from "../../api/tasks";
-import { compact, span } from "../../logic/format";
+import { compact, count, span } from "../../logic/format";
 import { OTHER_TASKS } from "../../logic/jobs";
 import { sorted } from "../../logic/sorting";
 import { useResource } from "../../resource";
@@ -84,7 +84,7 @@ export function TaskTable({ scope, task }: { scope: Scope; task: string }) {
 
 /** The line below a task's name. What needs attention comes first, since a narrow column cuts the line off. */
 function factsOf({ lacks_worker, queued, queued_exact, queues, schedule }: TaskRow): string {
-  const facts = [lacks_worker && "no worker", queued && `${queued}${queued_exact ? "" : "+"} queued`, queues.join(", "), schedule && "scheduled"];
+  const facts = [lacks_worker && "no worker", queued && `${count(queued)}${queued_exact ? "" : "+"} queued`, queues.join(", "), schedule && "scheduled"];
   return facts.filter(Boolean).join(" · ") || "no jobs yet";
 }
 

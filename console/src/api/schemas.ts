@@ -778,6 +778,10 @@ export interface components {
             key?: string | null;
             tree?: string | null;
         };
+        TreeList: {
+            trees: components["schemas"]["TreeAnswer"][];
+            next: string | null;
+        };
         TreeAnswer: {
             root: string;
             state: "cancelled" | "cancelling" | "done" | "failed" | "running";
@@ -792,6 +796,10 @@ export interface components {
             waits_for: string | null;
             ended_ms: number | null;
             topics: string[];
+            task?: string | null;
+            arguments?: string | null;
+            enqueued_ms?: number | null;
+            retryable?: number;
         };
         OutboxList: {
             outboxes: components["schemas"]["OutboxLine"][];

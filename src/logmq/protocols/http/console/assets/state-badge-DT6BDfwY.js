@@ -1,0 +1,1 @@
+import{Cn as e,Mn as t,cn as n,jr as r}from"./index-CLCGDsJX.js";function i(e,n,i={}){return t(`tasks`,...e?[e]:[])+r({...i,...n})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:t}){return e(n,{tone:a[t]??`plain`,children:t})}export{i as n,o as t};

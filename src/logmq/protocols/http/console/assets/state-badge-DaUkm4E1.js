@@ -1,1 +1,0 @@
-import{Ar as e,Cn as t,Mn as n,cn as r}from"./index-CDUkLIYt.js";function i(t,r,i={}){return n(`tasks`,...t?[t]:[])+e({...i,...r})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return t(r,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

@@ -174,6 +174,15 @@ class Dependencies:
         """Whether a parent is known to be the root of a tree other than the child's own, and so stands for it."""
         return uuid != child.job.tree and self._trees.ledger.has_root(uuid)
 
+    def _is_purged_root(self, child: Child, uuid: str, verdict: Verdict) -> bool:
+        """Whether a parent stands for a tree although no queue has read it as a root, since it was purged unread.
+
+        Such a root leaves no record, and only counts as a cancelled member of its tree. So that tree cannot be done.
+        """
+        if uuid == child.job.tree or not (verdict.is_unknown or verdict.is_of_tree):
+            return False
+        return any(part.cancelled for part in self._trees.ledger.parts_of(uuid).values())
+
     def _watch_tree(self, child: Child, root: str) -> None:
         """Let a child wait for the end of a tree, and have the tree checked.
 
@@ -345,7 +354,7 @@ class Dependencies:
         """
         if child.is_removed or uuid not in child.parents:  # it has stopped waiting since the verdict was queued
             return
-        if self._means_tree(child, uuid):
+        if self._means_tree(child, uuid) or self._is_purged_root(child, uuid, verdict):
             if not verdict.is_of_tree or self._trees.endings.ended_ms(uuid) is None:  # the tree may still be open
                 self._watch_tree(child, uuid)
                 return

@@ -20,6 +20,8 @@ class Verdict(NamedTuple):
     """Whether this is the verdict on the parent's tree, and not on the parent's own job."""
     is_of_root: bool = False
     """Whether the parent's record says that the parent was the root of a tree."""
+    is_unknown: bool = False
+    """Whether the parent counts as failed only because nothing says how it has ended."""
 
 
 def verdict_on(uuid: str, task: str | None, outcome: str | None, where: tuple[Source, int] | None) -> Verdict | None:
@@ -56,7 +58,8 @@ def verdict_on_found(uuid: str, parent: Parent) -> Verdict:
         outcome = "cancelled"
 
     causes = "its record has expired, its queue was purged, or that keeps no records (queue.job.records)"
-    unknown = Verdict("failed", f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}")
+    reason = f"{_name(uuid, parent.task)} has ended, but no record says how: {causes}"
+    unknown = Verdict("failed", reason, is_unknown=True)
     verdict = verdict_on(uuid, parent.task, outcome, where) or unknown
     is_root = record is not None and record.tree == uuid  # a tree is named by the uuid of its root
     return verdict._replace(is_of_root=is_root)

@@ -45,7 +45,10 @@ def test_the_model_finds_a_planted_bug(bug: PlantedBug, seed: int, monkeypatch: 
 
 
 @pytest.mark.slow
-def test_the_first_root_counts_as_cancelled_if_it_is_purged_unread() -> None:
+@pytest.mark.parametrize("seed", range(4))
+def test_the_first_root_counts_as_cancelled_if_it_is_purged_unread(seed: int) -> None:
+    """With some seeds, the last step outlasts the root, and has to fail with the tree."""
     long_backlog = SHORT_READ_AHEAD | {"logmq.broker.queues.tools.changing.JOBS_CANCELLED_WITH_RECORDS_MAX": 1}
-    outcome = Scenario([Node("green")], operator=[Step(1, "purge")] * 8, backlog_count=6, patches=long_backlog).run()
+    scenario = Scenario([Node("green")], operator=[Step(1, "purge")] * 8, backlog_count=6, patches=long_backlog)
+    outcome = scenario.run(seed)
     assert not outcome.violations, outcome.report(outcome.violations[0])

@@ -83,7 +83,7 @@ function LimitDialog({ limit, settings, queue, onDone, onClose }: Editing & { qu
     <FormDialog
       title={limit.title}
       action={removes ? "Remove the limit" : "Set the limit"}
-      disabled={value === null && !removes}
+      missing={value === null && !removes && "Enter a number."}
       submit={() => changeGroupSetting(queue.group, name, value)}
       done={`${limit.title} ${removes ? "removed" : "set"}`}
       onDone={onDone}

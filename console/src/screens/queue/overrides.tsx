@@ -10,7 +10,7 @@ const REFRESH_MS = 10_000;
 
 const isSet = (override: Override) => override.max_in_progress !== null || override.rate !== null;
 
-function numbersText({ max_in_progress, rate }: Override): string {
+export function numbersText({ max_in_progress, rate }: Override): string {
   return [max_in_progress && `${max_in_progress} at once`, rate && `${rate} per second`].filter(Boolean).join(" and ");
 }
 
@@ -65,7 +65,7 @@ function OverrideDialog({ group, override, onDone, onClose }: { group: string; o
     <FormDialog
       title={`Override the limit ${override.limit}`}
       action={clears ? "Clear the override" : "Set the override"}
-      disabled={!areNumbers || !(clears || isSet(wanted))}
+      missing={areNumbers ? !(clears || isSet(wanted)) && "Enter at least one number." : "Use numbers, such as 5 or 0.5."}
       submit={() => setOverride(group, wanted)}
       done={clears ? "Override cleared" : "Override set"}
       onDone={onDone}

@@ -159,6 +159,7 @@ async function shoot(shots: Shot[], url: string): Promise<void> {
           if (only && !only.includes(name)) continue;
           await view.goto(hash);
           await view.page.waitForTimeout(500);
+          await expect.poll(() => view.page.getByText("Loading…").count()).toBe(0);
           await prepare?.(view);
           await view.page.mouse.move(0, 0);
           await view.page.waitForTimeout(300);

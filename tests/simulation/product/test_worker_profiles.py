@@ -516,3 +516,31 @@ async def test_the_list_counts_queued_jobs_and_says_which_lack_a_worker(simulati
     assert (await listed())["old"] == (2, True, False)
     for working in workers:
         working.cancel()
+
+
+@on_one_broker
+async def test_the_end_of_a_burst_does_not_make_the_list_read_other_jobs_again(
+    simulation: Simulation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    examined: list[int] = []
+    tasks_at = TaskNames._tasks_at
+
+    async def counting(names: TaskNames, index: int, offsets: list[int]) -> dict[int, str | None]:
+        examined.extend(offsets)
+        return await tasks_at(names, index, offsets)
+
+    async def queued() -> dict[str, int]:
+        return {one["task"]: one["queued"] for one in (await simulation.http("GET", "/tasks")).json["tasks"]}
+
+    monkeypatch.setattr(TaskNames, "_tasks_at", counting)
+    _, new = versions(simulation)
+    for task, count in (("old", 300), ("new", 3)):
+        await new.mq.enqueue_many([new.tasks[task].using(delay=3600).bind() for _ in range(count)])
+    await new.mq.enqueue_many([new.tasks["new"].bind() for _ in range(150)])
+    assert await queued() == {"old": 300, "new": 153}
+
+    working = await new.start()
+    await asyncio.sleep(10)
+    examined.clear()
+    assert (await queued(), examined) == ({"old": 300, "new": 3}, [])
+    working.cancel()

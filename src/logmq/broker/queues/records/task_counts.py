@@ -5,8 +5,8 @@ bytes, and is matched with those lists in steps whenever somebody asks.
 """
 
 import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping
+from collections import Counter, defaultdict, deque
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from itertools import compress
 
 from logmq.broker.queues.core.job_states import job_state
@@ -59,26 +59,48 @@ class TaskCounts:
     async def queued(self) -> dict[str, int]:
         """Count the ready, delayed and waiting jobs by task, and drop the finished jobs."""
         counts = Counter[int]()
+        async for index, offsets, numbers in self._steps():
+            if self._is_backlog(index, offsets):
+                counts.update(numbers)
+                continue
+            queued, finished = self._queued_and_finished(index, offsets)
+            counts.update(compress(numbers, map(queued.__contains__, offsets)))
+            self._jobs[index].remove(finished)
+        self._kept_count = self._job_count
+        return {task: counts[number] for task, number in self._numbers.items()}
+
+    async def newest_jobs(self, tasks: Iterable[str], count: int) -> dict[str, deque[JobId]]:
+        """The last `count` unfinished or failed jobs of each of these tasks, whose jobs must all have been counted."""
+        await self.queued()
+        newest = {task: deque[JobId](maxlen=count) for task in tasks}
+        by_number = {self._numbers[task]: ids for task, ids in newest.items()}
+        async for index, offsets, numbers in self._steps():
+            for offset, number in zip(offsets, numbers, strict=True):
+                if number in by_number:
+                    by_number[number].append(JobId(index, offset))
+        return newest
+
+    async def _steps(self) -> AsyncIterator[tuple[int, list[int], Sequence[int]]]:
+        """Yield a partition, some of its ascending offsets, and the numbers of their tasks, once in each turn."""
         for index, jobs in list(self._jobs.items()):
             start = 0
             while offsets := jobs.offsets_in(start, NEVER, _JOBS_PER_STEP):
                 start = offsets[-1] + 1
-                numbers = jobs.between(offsets[0], start).values
-                queued, finished = self._queued_and_finished(index, offsets)
-                counts.update(compress(numbers, map(queued.__contains__, offsets)))
-                jobs.remove(finished)
+                yield index, offsets, jobs.between(offsets[0], start).values
                 await asyncio.sleep(0)
-        self._kept_count = self._job_count
-        return {task: counts[number] for task, number in self._numbers.items()}
+
+    def _is_backlog(self, index: int, offsets: list[int]) -> bool:
+        """Whether the queue has yet to read the jobs at these ascending offsets, and none is cancelled or deleted."""
+        jobs = self._queue.state.partitions[index]
+        start, end = offsets[0], offsets[-1] + 1
+        if start < jobs.cursor or jobs.cancelled.count_in(start, end):
+            return False
+        return job_state(self._queue, JobId(index, start)) is not None
 
     def _queued_and_finished(self, index: int, offsets: list[int]) -> tuple[set[int], list[int]]:
         """Which of the jobs at these ascending offsets have yet to start, and which are finished."""
         jobs = self._queue.state.partitions[index]
         start, end = offsets[0], offsets[-1] + 1
-        is_backlog = start >= jobs.cursor and not jobs.cancelled.count_in(start, end)
-        if is_backlog and job_state(self._queue, JobId(index, start)) is not None:  # retention has deleted none
-            return set(offsets), []
-
         queued = _offsets_in(jobs.waiting, start, end)
         buried = _offsets_in(jobs.buried.values(), start, end)
         finished = []

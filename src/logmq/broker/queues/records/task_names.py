@@ -145,9 +145,9 @@ class TaskNames:
     async def _begin_round(self) -> None:
         """Note where the partitions end now.
 
-        All jobs are examined again after a seek or a loss of data. The same happens if a task had more jobs than are
-        remembered and most of the remembered jobs have finished, because older jobs may still wait. It also happens
-        if jobs could not be counted, and there is room for them now.
+        If a task had more jobs than are remembered, and most of the remembered jobs have finished, older jobs may still
+        wait. The counts have those. If the counts have left some out, all jobs are examined again. That also happens
+        after a seek or a loss of data, and if there is room now for the jobs that could not be counted.
         """
         queue = self._queue
         logs = queue.context.logs
@@ -157,7 +157,9 @@ class TaskNames:
         self._last_ends = dict(self._ends)
         self._left_count = TASK_LIST_EXAMINED_MAX
         self.is_cut_short = False
-        may_miss_jobs = any(len(self._jobs[task]) < TASK_NEWEST_JOBS_MAX // 2 for task in self._overflowed)
+
+        depleted = {task for task in self._overflowed if len(self._jobs[task]) < TASK_NEWEST_JOBS_MAX // 2}
+        may_miss_jobs = not depleted.isdisjoint(self._counts.uncounted_tasks)
         if may_miss_jobs or self._counts.has_room_again or self._version != queue.state.version:
             self._version = queue.state.version
             self._cursors.clear()
@@ -165,6 +167,9 @@ class TaskNames:
             self._counts = TaskCounts(queue)
             for ids in self._jobs.values():
                 ids.clear()
+        elif depleted:
+            self._jobs |= await self._counts.newest_jobs(depleted, TASK_NEWEST_JOBS_MAX)
+            self._overflowed -= {task for task in depleted if len(self._jobs[task]) < TASK_NEWEST_JOBS_MAX}
 
     async def _read_some(self, index: int, end: int) -> bool:
         """Examine the next jobs of a partition before the offset `end`. Returns whether there may be more."""
@@ -179,7 +184,9 @@ class TaskNames:
         for offset, task in tasks.items():
             if task is not None:
                 self._note(task, JobId(index, offset))
-        self._counts.add(index, {offset: task for offset, task in tasks.items() if task and task in self._jobs})
+        self._counts.add(
+            index, {offset: task for offset, task in tasks.items() if task is not None and task in self._jobs}
+        )
         self._cursors[index] = max(tasks, default=offsets[-1]) + 1
         self._left_count -= len(tasks)
         await asyncio.sleep(0)

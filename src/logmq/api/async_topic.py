@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, overload
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
 from logmq.api.arguments.positions import Position
-from logmq.api.arguments.values import Duration, Outgoing, bytes_of, fixed_headers, wait_seconds, with_job_headers
-from logmq.api.codec.value_codec import ValueCodec
+from logmq.api.arguments.values import Duration, Single, bytes_of, key_function, wait_seconds, with_job_headers
+from logmq.api.codec.value_codec import ValueCodec, envelope_of
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
 from logmq.api.reading.loops import current_loops
 from logmq.api.record import Receipt, Record
@@ -153,6 +153,7 @@ class AsyncTopic[T](TopicHandle[T]):
 
         The call is not atomic. If a message is refused, it raises `SendError`, which lists the messages that were
         stored. If a value cannot be encoded, it stores the values before that value and raises the error of `send`.
+        With a list or a tuple, the `key` function may by then have been called for some later values.
 
         With `if_last` or `if_end` it is atomic, and raises the errors of `send`. The messages then go to one partition,
         and together they must fit the topic's `max.message.bytes`. Without any message, nothing is checked.
@@ -161,7 +162,7 @@ class AsyncTopic[T](TopicHandle[T]):
         check_several(items, "send_many")
         check_with_receipt(with_receipt, if_last, if_end)
         headers = with_job_headers(headers, delay, due, None, priority)
-        key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
+        key_of = key_function(key)
         if if_last is not ANY or if_end is not None:
             values = [item async for item in items] if isinstance(items, AsyncIterable) else items
             with hooks.sending(hooks.SendCall(self, headers)) as call:
@@ -173,19 +174,19 @@ class AsyncTopic[T](TopicHandle[T]):
 
         pending = self._session().buffer(self._codec)
         with hooks.sending(hooks.SendCall(self, headers)) as call:
-            shared = fixed_headers(call.headers)
+            envelope = envelope_of(call.headers, partition)
             with one_call(pending):
                 async with AsyncBuffer(pending, self):
                     if is_plain_sequence(items):
-                        await pending.add_all(items, None, key_of, shared, partition)
+                        await pending.add_all(items, key, envelope)
                     elif isinstance(items, AsyncIterable):
                         async for item in items:
-                            must_wait = pending.add((item,), None, key_of, shared, None, partition)
+                            must_wait = pending.add_each((item,), key_of, envelope)
                             if must_wait:
                                 await pending.drain()
                     else:
                         remaining = chain(items)  # calls `__iter__` only once, which may rewind
-                        while pending.add(remaining, None, key_of, shared, None, partition):
+                        while pending.add_each(remaining, key_of, envelope):
                             await pending.drain()
             return call.returning(pending.taken_count)
 
@@ -530,7 +531,7 @@ class AsyncTopic[T](TopicHandle[T]):
         """
         await self._schedule_admin(self._session()).delete(name)
 
-    async def _send_if(self, messages: list[Outgoing], if_last: Last, if_end: int | None) -> Receipt:
+    async def _send_if(self, messages: list[Single], if_last: Last, if_end: int | None) -> Receipt:
         condition = condition_of(self.name, messages, if_last, if_end)
         return await self._session().send_if(self.name, messages, condition)
 
@@ -572,12 +573,12 @@ class AsyncBuffer[T]:
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
+            must_wait = self._pending.add(value, key, headers, timestamp, partition)
             if must_wait:
                 await self._pending.drain()
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
+            must_wait = self._pending.add(value, key, call.headers, timestamp, partition)
             if must_wait:
                 await self._pending.drain()
 

@@ -13,7 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, cast
 
 from logmq.api.arguments.conditions import receipt_of
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Outgoing, Single
 from logmq.api.record import Receipt
 from logmq.client.errors import ClientClosed
 
@@ -34,7 +34,7 @@ class RepeatableSend:
 
     def __init__(self, topic: Topic[bytes]) -> None:
         self._runner: SessionThread = topic._runner()
-        self._message: Outgoing | None = None
+        self._message: Single | None = None
         self._receipt: Receipt | None = None
         self._original = topic
 
@@ -45,7 +45,7 @@ class RepeatableSend:
         topic._runner = lambda: self
         return cast("Topic[bytes]", topic)
 
-    def send(self, topic: str, message: Outgoing) -> Receipt:
+    def send(self, topic: str, message: Single) -> Receipt:
         """Send a message, and return its place once it is durable.
 
         From the second call on, the first message is sent again, and `message` is ignored.
@@ -58,7 +58,7 @@ class RepeatableSend:
             self._receipt = self._runner.call(self._send_again(topic, self._message))
         return self._receipt
 
-    async def _send_again(self, topic: str, message: Outgoing) -> Receipt:
+    async def _send_again(self, topic: str, message: Single) -> Receipt:
         if self._receipt is not None:
             return self._receipt
         session: ClientSession = self._runner.session

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Literal, Self, Unpack, cast, overload
 from logmq.api import hooks
 from logmq.api.arguments.conditions import ANY, Last, condition_of
 from logmq.api.arguments.positions import Position
-from logmq.api.arguments.values import Duration, Outgoing, bytes_of, fixed_headers, wait_seconds, with_job_headers
-from logmq.api.codec.value_codec import ValueCodec
+from logmq.api.arguments.values import Duration, Single, bytes_of, key_function, wait_seconds, with_job_headers
+from logmq.api.codec.value_codec import ValueCodec, envelope_of
 from logmq.api.reading.feed import NO_FILLING, Filling, ReadPlan, RecordFeed
 from logmq.api.reading.group_feed import GroupFeed
 from logmq.api.reading.loops import current_loops
@@ -140,6 +140,7 @@ class Topic[T](TopicHandle[T]):
 
         The call is not atomic. If a message is refused, it raises `SendError`, which lists the messages that were
         stored. If a value cannot be encoded, it stores the values before that value and raises the error of `send`.
+        With a list or a tuple, the `key` function may by then have been called for some later values.
 
         With `if_last` or `if_end` it is atomic, and raises the errors of `send`. The messages then go to one partition,
         and together they must fit the topic's `max.message.bytes`. Without any message, nothing is checked.
@@ -148,7 +149,7 @@ class Topic[T](TopicHandle[T]):
         check_several(items, "send_many")
         check_with_receipt(with_receipt, if_last, if_end)
         headers = with_job_headers(headers, delay, due, None, priority)
-        key_of: Callable[[Any], Key | None] = key if callable(key) else lambda _: key
+        key_of = key_function(key)
         if if_last is not ANY or if_end is not None:
             with hooks.sending(hooks.SendCall(self, headers)) as call:
                 encode = partial(self._codec.outgoing, None, self._codec.now_ms())
@@ -160,17 +161,17 @@ class Topic[T](TopicHandle[T]):
         runner = self._runner()
         pending = runner.session.buffer(self._codec, runner.call_soon)
         with hooks.sending(hooks.SendCall(self, headers)) as call:
-            shared = fixed_headers(call.headers)
+            envelope = envelope_of(call.headers, partition)
             with one_call(pending, runner.call_soon), Buffer(pending, runner, self):
                 if is_plain_sequence(items):
                     start = 0
                     while start < len(items):
-                        start, must_wait = pending.add_from(items, start, None, key_of, shared, partition)
+                        start, must_wait = pending.add_from(items, start, key, envelope)
                         if must_wait:
                             runner.call(pending.drain())
                 else:
                     remaining = chain(items)  # calls `__iter__` only once, which may rewind
-                    while pending.add(remaining, None, key_of, shared, None, partition):
+                    while pending.add_each(remaining, key_of, envelope):
                         runner.call(pending.drain())
             return call.returning(pending.taken_count)
 
@@ -527,7 +528,7 @@ class Topic[T](TopicHandle[T]):
         runner = self._runner()
         runner.call(self._schedule_admin(runner.session).delete(name))
 
-    def _send_if(self, messages: list[Outgoing], if_last: Last, if_end: int | None) -> Receipt:
+    def _send_if(self, messages: list[Single], if_last: Last, if_end: int | None) -> Receipt:
         condition = condition_of(self.name, messages, if_last, if_end)
         runner = self._runner()
         return runner.call(runner.session.send_if(self.name, messages, condition))
@@ -574,12 +575,12 @@ class Buffer[T]:
         if delay is not None or due is not None or dedup_id is not None or priority is not None:  # saves a call
             headers = with_job_headers(headers, delay, due, dedup_id, priority)
         if hooks.for_messages is None:
-            must_wait = self._pending.add((value,), key, None, headers, timestamp, partition)
+            must_wait = self._pending.add(value, key, headers, timestamp, partition)
             if must_wait:
                 self._runner.call(self._pending.drain())
             return
         with hooks.sending(hooks.SendCall(self._topic, headers, value, is_deferred=True)) as call:
-            must_wait = self._pending.add((value,), key, None, call.headers, timestamp, partition)
+            must_wait = self._pending.add(value, key, call.headers, timestamp, partition)
             if must_wait:
                 self._runner.call(self._pending.drain())
 

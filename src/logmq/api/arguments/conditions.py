@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Outgoing, Single
 from logmq.api.kafka.produce import SENDERS_TIME
 from logmq.api.record import Receipt, Record
 from logmq.values.arguments import check_count
@@ -49,7 +49,7 @@ def receipt_of(message: Outgoing, partition: int, offset: int, append_time_ms: i
     return receipt
 
 
-def condition_of(topic: str, messages: Sequence[Outgoing], if_last: object, if_end: object) -> Condition:
+def condition_of(topic: str, messages: Sequence[Single], if_last: object, if_end: object) -> Condition:
     """The condition for some messages, at least one. Raises: TypeError, ValueError."""
     if if_end is not None:
         if if_last is not ANY:

@@ -1,11 +1,11 @@
-"""Checks names, durations and the arguments of `send`, which become an `Outgoing` message.
+"""Checks names, durations and the arguments of `send`, which become `Outgoing` messages.
 
 An argument of the wrong type raises TypeError. Nothing is converted silently, except text to UTF-8.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Any
+from typing import Any, ClassVar, final
 
 import msgspec
 
@@ -17,42 +17,104 @@ from logmq.values.arguments import Duration as Duration  # noqa: PLC0414 - the A
 from logmq.values.arguments import check_seconds, checked, payload_bytes
 
 NO_HEADERS = b"\x00"
+_NO_KEY = b"\x01"
+_NO_KEY_OR_VALUE = b"\x01\x01"
+"""The first bytes of a body without a key, and of a body without a key and a value."""
 
 
 class OptionalHeaders(dict[str, str]):
     """All headers of a message, if it is to go without them where its topic cannot store any."""
 
 
-class Outgoing(msgspec.Struct, gc=False):
-    """A message on its way to the broker. `owner` learns its outcome, and `number` is its place among the owner's.
+class _Messages(msgspec.Struct, gc=False):
+    """One or more messages on their way to the broker. `owner` learns their outcome.
 
-    The garbage collector does not see these objects, which saves `send_many` a third of its processor time. So no cycle
-    may outlast the sending: a failed message loses its owner, whose error leads back to the message.
+    The garbage collector does not see these objects, which saves a buffer much of its processor time. So no cycle may
+    outlast the sending: failed messages lose their owner, whose error leads back to the messages.
     """
 
     owner: Any
-    number: int
+    timestamp_ms: int
+    partition: int | None
+    has_chosen_time: bool
+    """Whether the caller gave the timestamp."""
+    is_follow_up: bool
+    """Whether a running job sends them."""
+    optional_size: int
+    """The size of the `OptionalHeaders` at the end of each body, unless a plain topic refuses all messages anyway."""
+    exclusive_key: bytes | None
+    """A job's exclusive key, from its headers. It chooses the partition if nothing else does."""
+
+
+@final
+class Single(_Messages):
+    """A message of `send`, of a buffer or of a transaction."""
+
     key: bytes | None
     body: bytes
     """Key, value and headers as they stand in a record."""
-    timestamp_ms: int
-    partition: int | None
-    has_chosen_time: bool = False
-    """Whether the caller gave the timestamp."""
-    is_follow_up: bool = False
-    """Whether a running job sends it."""
-    optional_size: int = 0
-    """The size of the `OptionalHeaders` at the end of the body, unless a plain topic refuses the message anyway."""
-    exclusive_key: bytes | None = None
-    """A job's exclusive key, from its headers. It chooses the partition if nothing else does."""
+    number: int = 0
+    """Its place among the owner's messages."""
     heir: Any = None
     """Becomes the owner if the time is up while the broker may have stored the message. See repeating.py."""
 
     def drop_optional_headers(self) -> None:
-        """Leave them out, if it has any."""
-        if self.optional_size:
-            self.body = self.body[: -self.optional_size] + NO_HEADERS
-            self.optional_size = 0
+        """Leave them out. The message must have some."""
+        self.body = _without_headers(self.body, self.optional_size)
+        self.optional_size = 0
+
+
+@final
+class Run(_Messages):
+    """One or more messages of `send_many`, with a column for each field in which they differ. See sending/runs.py."""
+
+    keys: Sequence[bytes | None]
+    bodies: Sequence[bytes]
+    numbers: Sequence[int] = ()
+    """In ascending order."""
+    heir: ClassVar[None] = None
+
+    def drop_optional_headers(self) -> None:
+        """Leave them out of the messages that a plain topic could store. The run must have some."""
+        self.bodies = [_without_headers(body, self.optional_size) if _is_plain(body) else body for body in self.bodies]
+        self.optional_size = 0
+
+
+type Outgoing = Single | Run
+
+
+class Envelope(msgspec.Struct, frozen=True):
+    """What all messages of one `send_many` have in common. The fields after `headers` are those of a `Run`."""
+
+    headers: bytes
+    """As they stand in a record."""
+    partition: int | None
+    is_follow_up: bool
+    optional_size: int
+    exclusive_key: bytes | None
+
+    def run(self, owner: object, keys: list[bytes | None], bodies: list[bytes], time_ms: int) -> Run:
+        """The run of the messages with these columns."""
+        return Run(
+            owner=owner,
+            timestamp_ms=time_ms,
+            partition=self.partition,
+            has_chosen_time=False,
+            is_follow_up=self.is_follow_up,
+            optional_size=self.optional_size if self.optional_size and any(map(_is_plain, bodies)) else 0,
+            exclusive_key=self.exclusive_key,
+            keys=keys,
+            bodies=bodies,
+        )
+
+
+def _without_headers(body: bytes, headers_size: int) -> bytes:
+    return body[:-headers_size] + NO_HEADERS
+
+
+def _is_plain(body: bytes) -> bool:
+    """Whether a message has a value and no key, as those of a plain topic have."""
+    return body.startswith(_NO_KEY) and not body.startswith(_NO_KEY_OR_VALUE)
 
 
 def topic_name(name: object) -> str:
@@ -73,6 +135,18 @@ def bytes_of(value: object, name: str) -> bytes:
     if isinstance(value, str):
         return value.encode("utf-8", "surrogateescape")
     return payload_bytes(value, name)
+
+
+def key_bytes(key: object) -> bytes | None:
+    """A message's key, which may be None. Raises: TypeError."""
+    if type(key) is str:
+        return key.encode("utf-8", "surrogateescape")  # as `bytes_of` would, but most keys are spared that call
+    return key if key is None or type(key) is bytes else bytes_of(key, "key")
+
+
+def key_function(key: Any) -> Callable[[Any], Any]:
+    """The `key` argument of `send_many` as a function that returns the key of a value."""
+    return key if callable(key) else lambda _: key
 
 
 def with_job_headers(headers: Any, delay: object, due: object, dedup_id: object, priority: object) -> Any:
@@ -125,11 +199,6 @@ def header_bytes(headers: object) -> list[tuple[str, bytes | None]]:
         (checked(name, str, "a header's name"), None if value is None else bytes_of(value, f"header {name!r}"))
         for name, value in header_pairs(headers)
     ]
-
-
-def fixed_headers(headers: object) -> object:
-    """The `headers` argument in a form that the caller's later changes do not affect. Raises: TypeError."""
-    return headers if headers is None or type(headers) is OptionalHeaders else header_bytes(headers)
 
 
 def milliseconds(time: datetime) -> int:

@@ -2,7 +2,10 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from logmq.api.codec.json_values import ValueChecks
 
 TOO_DEEP = "the value is nested too deeply for JSON, or contains itself"
 
@@ -17,15 +20,15 @@ class Conversions:
     """Returns what to write for a value. Raises: TypeError."""
     write: Callable[[Any], bytes]
     read: Callable[[bytes], Any]
-    refuse_loss: Callable[[Any, bytes, Callable[[bytes], Any]], None] | None = None
-    """Takes a value, its bytes and `read`, and raises unless readers get the whole value. None if they always do."""
+    checks: ValueChecks | None = None
+    """They refuse a value unless readers get all of it. None if readers always do."""
 
     def encode(self, value: Any) -> bytes:
         """Take one value through all steps. Raises: TypeError, ValueError."""
         try:
-            data = self.write(self.accept(value))
-            if self.refuse_loss is not None:
-                self.refuse_loss(value, data, self.read)
+            data = self.write(value if type(value) is self.exact_type else self.accept(value))
+            if self.checks is not None:
+                self.checks.refuse_loss(value, data, self.read)
         except RecursionError:
             raise TypeError(TOO_DEEP) from None
         return data

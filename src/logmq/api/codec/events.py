@@ -61,7 +61,7 @@ def event_conversions(kind: Any, name: str, *, allows_text: bool = False) -> Con
 
     if (pydantic := pydantic_for(plain_kind, has_msgspec=True)) is not None:
         return _WithPydantic(checks, decode, pydantic).conversions()
-    return Conversions(checks.exact_type, checks.accepted, _encoder_for(plain_kind), decode, checks.refuse_loss)
+    return Conversions(checks.exact_type, checks.accepted, _encoder_for(plain_kind), decode, checks)
 
 
 def _encoder_for(kind: Any) -> Encoder:

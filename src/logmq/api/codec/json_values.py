@@ -79,8 +79,22 @@ class ValueChecks:
         try:
             decoded = decode(encoded)
         except ValueError as error:  # the errors of both msgspec and pydantic
-            raise TypeError(f"the value is not a valid {self.name}: {error}") from None
+            raise self.unreadable(error) from None
+        self.refuse_change(value, decoded)
 
+    def unreadable(self, error: ValueError) -> TypeError:
+        """The refusal of a value whose bytes could not be decoded."""
+        return TypeError(f"the value is not a valid {self.name}: {error}")
+
+    def are_equal(self, values: list[Any], decoded: list[Any]) -> bool:
+        """Whether one comparison shows that `refuse_change` would accept all these values."""
+        try:
+            return not self.members and values == decoded
+        except ValueError:  # NumPy compares arrays element by element
+            return False
+
+    def refuse_change(self, value: object, decoded: object) -> None:
+        """Raise `TypeError` unless what was decoded has all of a value's information."""
         try:
             # Most values are equal, which saves them the calls of a closer look.
             if value == decoded and (not self.members or type(value) is type(decoded)):

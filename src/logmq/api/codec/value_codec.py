@@ -1,6 +1,6 @@
 """Turns the arguments of `send` into bytes, and stored values into the topic's type."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
@@ -8,15 +8,17 @@ import msgspec
 
 from logmq.api.arguments.values import (
     NO_HEADERS,
+    Envelope,
     OptionalHeaders,
-    Outgoing,
+    Single,
     bytes_of,
     header_bytes,
     header_pairs,
+    key_bytes,
     milliseconds,
     topic_name,
 )
-from logmq.api.codec.conversions import TOO_DEEP, Conversions
+from logmq.api.codec.conversions import Conversions
 from logmq.api.kafka.batches import NULL, VARINTS
 from logmq.api.record import Record, UndecodableMessage
 from logmq.client.errors import DecodeError
@@ -24,8 +26,7 @@ from logmq.records import job_headers
 from logmq.values.arguments import check_count, checked, payload_bytes
 from logmq.wire.follow_ups import is_in_job
 
-_OVERHEAD_SIZE = 150
-"""The memory that a message takes beside its bytes."""
+_WITHOUT_HEADERS = (NO_HEADERS, 0, None)
 _EXCLUSIVE_NAME = job_headers.EXCLUSIVE.encode()
 _LIMIT_NAME = job_headers.LIMIT.encode()
 
@@ -38,93 +39,40 @@ class ValueCodec:
         self.kind = kind
         self.type_name: str = kind.__name__ if isinstance(kind, type) else str(kind)
         self.now_ms = now_ms
-        self._conversions = _conversions(self.topic, kind, self.type_name)
-        self.decode = self._conversions.read
+        self.conversions = _conversions(self.topic, kind, self.type_name)
+        self.decode = self.conversions.read
         """Turns stored bytes into a value. Validators of the user's types may raise anything."""
         self.is_raw = kind is bytes
 
     def outgoing(
         self, owner: object, now_ms: int, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any
-    ) -> Outgoing:
+    ) -> Single:
         """Check and encode the arguments of `send`. `now_ms` is the default time. Raises: TypeError, ValueError."""
-        messages: list[Outgoing] = []
-        self.chunk(owner, now_ms, (value,), key, None, headers, timestamp, partition, messages.append, 0)
-        return messages[0]
-
-    def chunk(
-        self,
-        owner: object,
-        now_ms: int,
-        values: Iterable[Any],
-        key: Any,
-        key_of: Callable[[Any], Any] | None,
-        headers: Any,
-        timestamp: Any,
-        partition: Any,
-        keep: Callable[[Outgoing], bool | None],
-        size_max: int,
-    ) -> tuple[int, bool]:
-        """Check and encode values, and pass each message to `keep` before taking the next value.
-
-        `key_of` returns a value's key in place of `key`. The arguments after it are those of `send`, for all values.
-        It stops early if `keep` returns True, or if the messages take more than `size_max` bytes of memory.
-
-        Returns the memory of the messages, and whether it has stopped early.
-        Raises: TypeError, ValueError, and the errors of `values` and `key_of`.
-        """
-        encoded_headers = NO_HEADERS
-        optional_size = 0
-        exclusive_key = None
-        if headers is not None:
-            encoded_headers = _headers(headers)
-            optional_size = len(encoded_headers) if type(headers) is OptionalHeaders else 0
-            exclusive_key = _line_key(headers, encoded_headers)
+        encoded_headers, optional_size, exclusive_key = _WITHOUT_HEADERS if headers is None else _header_fields(headers)
         if partition is not None:
             partition = check_count(partition, "partition")
         has_time = timestamp is not None
         time_ms = _ms(timestamp) if has_time else now_ms
+        key = key_bytes(key)
+
+        if value is None:
+            data, value_size = b"", NULL
+        else:
+            data = self.conversions.encode(value)
+            value_size = VARINTS[len(data)]
+
+        if key is None:
+            body = b"".join((NULL, value_size, data, encoded_headers))
+        else:
+            body = b"".join((VARINTS[len(key)], key, value_size, data, encoded_headers))
+        if key is not None or value is None:
+            optional_size = 0
         in_job = is_in_job.get()
-
-        conversions = self._conversions
-        exact_type = conversions.exact_type
-        write, read, refuse_loss = conversions.write, conversions.read, conversions.refuse_loss
-        size = 0
-        for value in values:
-            try:
-                raw_key = key if key_of is None else key_of(value)
-                if type(raw_key) is str:
-                    raw_key = raw_key.encode("utf-8", "surrogateescape")
-                elif raw_key is not None and type(raw_key) is not bytes:
-                    raw_key = bytes_of(raw_key, "key")
-
-                if value is None:
-                    data, value_size = b"", NULL
-                else:
-                    data = write(value if type(value) is exact_type else conversions.accept(value))
-                    if refuse_loss is not None:
-                        refuse_loss(value, data, read)
-                    value_size = VARINTS[len(data)]
-            except RecursionError:
-                raise TypeError(TOO_DEEP) from None
-
-            if raw_key is None:
-                body = b"".join((NULL, value_size, data, encoded_headers))
-                droppable_size = 0 if value is None else optional_size
-                message = Outgoing(
-                    owner, 0, None, body, time_ms, partition, has_time, in_job, droppable_size, exclusive_key
-                )
-            else:
-                body = b"".join((VARINTS[len(raw_key)], raw_key, value_size, data, encoded_headers))
-                message = Outgoing(owner, 0, raw_key, body, time_ms, partition, has_time, in_job)
-
-            size += len(body) + _OVERHEAD_SIZE
-            if keep(message) or size > size_max:
-                return size, True
-        return size, False
+        return Single(owner, time_ms, partition, has_time, in_job, optional_size, exclusive_key, key, body)
 
     def encode(self, value: Any) -> bytes:
         """A value of the topic's type as bytes. Raises: TypeError, ValueError."""
-        return self._conversions.encode(value)
+        return self.conversions.encode(value)
 
     def typed(self, record: Record[Any]) -> Record[Any]:
         """The record, whose value is bytes, with a value of the topic's type."""
@@ -141,6 +89,21 @@ class ValueCodec:
         record.value = DecodeError(record.topic, record.partition, record.offset, record.value, reason)
         record.value.__cause__ = cause.with_traceback(None)
         return UndecodableMessage(*msgspec.structs.astuple(record))
+
+
+def envelope_of(headers: Any, partition: Any) -> Envelope:
+    """Check and encode the arguments that `send_many` has for all messages. Raises: TypeError, ValueError."""
+    encoded_headers, optional_size, exclusive_key = _WITHOUT_HEADERS if headers is None else _header_fields(headers)
+    if partition is not None:
+        partition = check_count(partition, "partition")
+    return Envelope(encoded_headers, partition, is_in_job.get(), optional_size, exclusive_key)
+
+
+def _header_fields(headers: Any) -> tuple[bytes, int, bytes | None]:
+    """The headers as they stand in a record, and the `optional_size` and `exclusive_key` of their messages."""
+    encoded = _headers(headers)
+    optional_size = len(encoded) if type(headers) is OptionalHeaders else 0
+    return encoded, optional_size, _line_key(headers, encoded)
 
 
 def _line_key(headers: Any, encoded: bytes) -> bytes | None:

@@ -85,7 +85,11 @@ def encode_batch(
             if time_ms != last_ms:
                 last_ms = time_ms
                 head = b"\x00" + VARINTS[time_ms - first_ms]  # the attributes and the time delta
-            pieces += VARINTS[len(head) + len(offset_delta) + len(body)], head, offset_delta, body
+                head_size = len(head)
+            pieces.append(VARINTS[head_size + len(offset_delta) + len(body)])
+            pieces.append(head)  # four calls are faster than one with a tuple
+            pieces.append(offset_delta)
+            pieces.append(body)
     return batch_of(
         body=b"".join(pieces),
         base_offset=0,

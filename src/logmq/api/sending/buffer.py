@@ -3,13 +3,15 @@
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from operator import attrgetter
 from typing import Any
 
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Envelope, Outgoing, key_bytes
 from logmq.api.buffer import _Stored
+from logmq.api.codec.chunks import Chunk, bodies_of
 from logmq.api.codec.value_codec import ValueCodec
+from logmq.api.sending.runs import count_below, count_in, give_numbers, numbers_in
 from logmq.api.sending.sender import Sender
+from logmq.api.sending.yielded import Yielded
 from logmq.api.waiting import Changes
 from logmq.client.errors import OutcomeUnknown, SendError
 from logmq.limits import KIB, MIB
@@ -22,7 +24,10 @@ _TICK_S = 0.0005
 """Messages within this time share one reading of the date, which costs a tenth as much as a whole message."""
 _UNANSWERED_SIZE_MAX = 3 * MIB
 _CHUNK_COUNT_MAX = 1000
-_NUMBER = attrgetter("number")
+_FIRST_ESTIMATE_SIZE = 16 * KIB
+"""The size of a list's messages is known only once they are encoded, so the first chunk assumes that they are large."""
+_OVERHEAD_SIZE = 150
+"""The memory that a message takes beside its bytes."""
 
 
 @dataclass(eq=False, slots=True)
@@ -47,7 +52,7 @@ class SendBuffer:
         unfinished: set[SendBuffer],
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
-        self._chunk = codec.chunk
+        self._codec = codec
         self._now_ms = codec.now_ms
         self._next_tick_s = 0.0
         self._time_ms = 0
@@ -56,7 +61,10 @@ class SendBuffer:
         self._unfinished = unfinished
         self._call_soon = call_soon
         self._added: list[Outgoing] = []
+        self._yielded: Yielded | None = None
         self._chunk_left = _CHUNK_SIZE
+        self._estimated_size = _FIRST_ESTIMATE_SIZE
+        """The memory that the next messages of a list are expected to take, each."""
         self._is_lingering = False
         self._chunk_start = self._unanswered_count = 0
         self._flushes: set[_Flush] = set()
@@ -70,16 +78,23 @@ class SendBuffer:
         self.waiting_since_s = 0.0
         self.is_withdrawn = False
 
-    def add(
-        self,
-        values: Iterable[Any],
-        key: Any,
-        key_of: Callable[[Any], Any] | None,
-        headers: Any,
-        timestamp: Any,
-        partition: Any,
-    ) -> bool:
-        """Take values one by one, as many as fit. The arguments are those of `ValueCodec.chunk`.
+    def add(self, value: Any, key: Any, headers: Any, timestamp: Any, partition: Any) -> bool:
+        """Take one message, with the arguments of `send`.
+
+        Returns whether the caller must wait for `drain` before it goes on.
+        Raises: SendError, TypeError, ValueError.
+        """
+        if self.error is not None:
+            raise self.error
+        if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
+            self._tick(now_s)
+        message = self._codec.outgoing(self, self._time_ms, value, key, headers, timestamp, partition)
+        self._added.append(message)
+        self._chunk_left -= len(message.body) + _OVERHEAD_SIZE
+        return self._announce()
+
+    def add_each(self, values: Iterable[Any], key_of: Callable[[Any], Any], envelope: Envelope) -> bool:
+        """Take values one by one, as many as fit. A buffer that takes values in this way has only one `envelope`.
 
         Each message is on its way before the next value is asked for, so `values` may be slow.
 
@@ -88,47 +103,52 @@ class SendBuffer:
         """
         if self.error is not None:
             raise self.error
-        size, must_wait = self._chunk(
-            self, 0, values, key, key_of, headers, timestamp, partition, self._keep, self._chunk_left
-        )
-        self._chunk_left -= size
-        return must_wait
+        if (yielded := self._yielded) is None:
+            yielded = self._yielded = Yielded(envelope)
 
-    def add_from(
-        self,
-        values: Sequence[Any],
-        start: int,
-        key: Any,
-        key_of: Callable[[Any], Any] | None,
-        headers: Any,
-        partition: Any,
-    ) -> tuple[int, bool]:
-        """Take a chunk of the values from the index `start` on, which is faster than `add`. Raises: as `add`.
+        encode = self._codec.conversions.encode
+        fixed_size = len(envelope.headers) + _OVERHEAD_SIZE
+        for value in values:
+            key = key_bytes(key_of(value))
+            encoded = None if value is None else encode(value)
+            if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
+                self._tick(now_s)
+            yielded.keys.append(key)
+            yielded.values.append(encoded)
+            yielded.times_ms.append(self._time_ms)
+            self._chunk_left -= len(key or b"") + len(encoded or b"") + fixed_size
+            if self._announce():
+                return True
+        return False
+
+    def add_from(self, values: Sequence[Any], start: int, key: Any, envelope: Envelope) -> tuple[int, bool]:
+        """Take a chunk of the values from the index `start` on, as one run. `key` is that of `send_many`.
 
         Returns the index of the next value, and whether the caller must wait for `drain` before it goes on.
+        Raises: as `add_each`.
         """
         if self.error is not None:
             raise self.error
-        chunk = values[start : start + _CHUNK_COUNT_MAX]
-        messages: list[Outgoing] = []
-        try:
-            size, _ = self._chunk(
-                self, self._now_ms(), chunk, key, key_of, headers, None, partition, messages.append, self._chunk_left
-            )
-        finally:
-            if messages:
-                self._added.extend(messages)
-                self._announce()
-        self._chunk_left -= size
-        return start + len(messages), self._chunk_left < 0 or self._sender.is_closing
+        count = min(_CHUNK_COUNT_MAX, max(0, self._chunk_left) // self._estimated_size + 1)
+        self._tick(SYSTEM_CLOCK.monotonic())
+        chunk = Chunk(self._codec.conversions, values[start : start + count], key)
 
-    async def add_all(
-        self, values: Sequence[Any], key: Any, key_of: Callable[[Any], Any] | None, headers: Any, partition: Any
-    ) -> None:
-        """On the event loop, take all these values, and wait whenever too many are unanswered. Raises: as `add`."""
+        must_wait = False
+        if bodies := bodies_of(chunk.keys, chunk.values, envelope.headers):
+            self._added.append(envelope.run(self, chunk.keys, bodies, self._time_ms))
+            size = sum(map(len, bodies)) + len(bodies) * _OVERHEAD_SIZE
+            # The estimate falls slowly, since a few small values may lie among large ones.
+            self._estimated_size = max(size // len(bodies), self._estimated_size // 2)
+            self._chunk_left -= size
+            must_wait = self._announce()
+        chunk.raise_refusal()
+        return start + len(bodies), must_wait
+
+    async def add_all(self, values: Sequence[Any], key: Any, envelope: Envelope) -> None:
+        """On the event loop, take all these values, and wait while too many are unanswered. Raises: as `add_each`."""
         start = 0
         while start < len(values):
-            start, must_wait = self.add_from(values, start, key, key_of, headers, partition)
+            start, must_wait = self.add_from(values, start, key, envelope)
             if must_wait:
                 await self.drain()
 
@@ -164,7 +184,7 @@ class SendBuffer:
 
     def abandon(self) -> None:
         """At the end of the buffer's block: if that was interrupted, closing the client does not wait for the rest."""
-        if self._added or self._unanswered_count:
+        if self._has_added or self._unanswered_count:
             self._unfinished.discard(self)
             self._unfinished = set()
 
@@ -172,26 +192,26 @@ class SendBuffer:
         """At the end of `send_many`: if it was interrupted, what has not been sent yet is never sent."""
         self.error = None  # its traceback leads back here, and that cycle would keep the caller's frames
         self._added.clear()
+        self._yielded = None
         if self._unanswered_count:
             self.is_withdrawn = True
             self._sender.drop_withdrawn()
 
-    def _keep(self, message: Outgoing) -> bool:
-        """Add one message with the present time. Returns whether the caller must wait for `drain`."""
-        if not message.has_chosen_time:
-            if (now_s := SYSTEM_CLOCK.monotonic()) >= self._next_tick_s:
-                self._time_ms = self._now_ms()
-                self._next_tick_s = now_s + _TICK_S
-            message.timestamp_ms = self._time_ms
-        self._added.append(message)
-        self._announce()
-        return self._chunk_left < 0 or self._sender.is_closing
+    @property
+    def _has_added(self) -> bool:
+        """Whether there are messages that the sender does not have yet."""
+        return bool(self._added or (self._yielded is not None and self._yielded.times_ms))
 
-    def _announce(self) -> None:
+    def _tick(self, now_s: float) -> None:
+        """Read the date for the messages of the next `_TICK_S`."""
+        self._time_ms = self._now_ms()
+        self._next_tick_s = now_s + _TICK_S
+
+    def _announce(self) -> bool:
         """Make sure that the messages that were just added get sent, even if no more follow.
 
-        The caller looks at `is_closing` afterwards. In this order, either closing finds the messages, or the caller
-        finds that the client is closing.
+        Returns whether the caller must wait for `drain`. That looks at `is_closing` last. In this order, either closing
+        finds the messages, or the caller finds that the client is closing.
         """
         self._unfinished.add(self)
         if not self._is_lingering:
@@ -201,6 +221,7 @@ class SendBuffer:
             except BaseException:  # the client is closed, which the next message must find out too
                 self._is_lingering = False
                 raise
+        return self._chunk_left < 0 or self._sender.is_closing
 
     def _linger(self) -> None:
         asyncio.get_running_loop().call_later(_LINGER_S, self._stop_lingering)
@@ -212,16 +233,19 @@ class SendBuffer:
     def _hand_over(self) -> None:
         messages = self._added[:]
         del self._added[: len(messages)]  # another thread may have added more
-        for number, message in enumerate(messages, self.taken_count):
-            message.number = number
-        self.taken_count += len(messages)
+        if self._yielded is not None:
+            messages += self._yielded.take(self)
+
+        start = self.taken_count
+        self.taken_count = give_numbers(messages, start)
+
         if self._failure is not None:
-            self._not_stored.update(map(_NUMBER, messages))
+            self._not_stored.update(numbers_in(messages))
         elif messages:
             self._unfinished.add(self)
             if not self._unanswered_count:
                 self.waiting_since_s = asyncio.get_running_loop().time()
-            self._unanswered_count += len(messages)
+            self._unanswered_count += self.taken_count - start
             self._sender.submit(self._topic, messages)
         else:
             self._answered(())
@@ -233,24 +257,25 @@ class SendBuffer:
     def failed(self, messages: Sequence[Outgoing], error: Exception) -> None:
         """Note the failure, and withdraw the later messages that have not been sent."""
         if isinstance(error, OutcomeUnknown):
-            self._unknown.update(map(_NUMBER, messages))
+            self._unknown.update(numbers_in(messages))
         else:
-            self._not_stored.update(map(_NUMBER, messages))
+            self._not_stored.update(numbers_in(messages))
 
         unsent = []
-        if self._failure is None or messages[0].number < self._failure[0]:
-            self._failure = (messages[0].number, error)
+        number = numbers_in(messages[:1])[0]
+        if self._failure is None or number < self._failure[0]:
+            self._failure = (number, error)
             self._chunk_left = -1
-            unsent = self._sender.withdraw(self, after=messages[0].number)
-        self._not_stored.update(map(_NUMBER, unsent))
+            unsent = self._sender.withdraw(self, after=number)
+        self._not_stored.update(numbers_in(unsent))
         self._answered([*messages, *unsent])
 
     def _answered(self, messages: Sequence[Outgoing]) -> None:
-        self._unanswered_count -= len(messages)
+        self._unanswered_count -= count_in(messages)
         for flush in self._flushes:
-            flush.unanswered_count -= sum(map(flush.end.__gt__, map(_NUMBER, messages)))
+            flush.unanswered_count -= count_below(messages, flush.end)
         if not self._unanswered_count and self._failure is None:
             self._unfinished.discard(self)
-            if self._added:  # looked at last, since another thread may be adding one
+            if self._has_added:  # looked at last, since another thread may be adding one
                 self._unfinished.add(self)
         self._changes.notify()

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from logmq.api.arguments.conditions import receipt_of
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Outgoing, Single
 from logmq.api.kafka.produce import ProduceResult
 from logmq.api.kafka.requests import refusal
 from logmq.api.kafka.retry import is_in_doubt
@@ -47,7 +47,7 @@ class DirectAttempt(Struct, eq=False):
     """An attempt at one message on its caller's thread. That thread notes each step before it takes it."""
 
     topic: str
-    message: Outgoing
+    message: Single
     thread: int = 0
     began_s: float = 0.0
     partition: int | None = None

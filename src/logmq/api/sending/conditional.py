@@ -9,7 +9,7 @@ They have connections of their own, since the broker may take a while to judge t
 import asyncio
 
 from logmq.api.arguments.conditions import DatedReceipt
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Single
 from logmq.api.kafka.append_if import AppendRequests, size_of
 from logmq.api.kafka.batches import ClientProducer, encode_batch
 from logmq.api.kafka.cluster import ClusterClient
@@ -55,7 +55,7 @@ class ConditionalSender:
         self._running: set[asyncio.Future[None]] = set()
         self._is_closed = False
 
-    async def send(self, topic: str, messages: list[Outgoing], condition: Condition) -> Receipt:
+    async def send(self, topic: str, messages: list[Single], condition: Condition) -> Receipt:
         """Store messages, at least one, if the condition holds. Returns the place of the last one.
 
         Raises: Conflict, TimedOut, OutcomeUnknown, ServerError.
@@ -84,7 +84,7 @@ class ConditionalSender:
         self._links.close()
         await self._requests.wait()
 
-    async def _send(self, topic: str, messages: list[Outgoing], condition: Condition, retry: Retry) -> Stored:
+    async def _send(self, topic: str, messages: list[Single], condition: Condition, retry: Retry) -> Stored:
         producer = self._idle_producers.pop() if self._idle_producers else await retry.run(self._new_producer)
         if topic not in self._routes:
             self._routes[topic] = Route(self._cluster, topic, is_guess=True), asyncio.Lock()
@@ -136,7 +136,7 @@ class ConditionalSender:
         return ClientProducer(answer.producer_id, answer.epoch)
 
     async def _attempt(
-        self, route: Route, messages: list[Outgoing], condition: Condition, producer: ClientProducer, retry: Retry
+        self, route: Route, messages: list[Single], condition: Condition, producer: ClientProducer, retry: Retry
     ) -> Stored:
         # The broker chooses the partition. A wrong guess only costs a forwarding within the cluster.
         guess = min(route.place(messages))

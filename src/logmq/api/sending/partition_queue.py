@@ -12,6 +12,7 @@ from logmq.api.kafka.produce import SENDERS_TIME, PreparedProduce, ProduceResult
 from logmq.api.kafka.retry import Retry
 from logmq.api.sending.numbering import Numbering
 from logmq.api.sending.routing import Route
+from logmq.api.sending.runs import count_in, records_in, take_first
 from logmq.records import frames
 from logmq.records.records import varint_at
 from logmq.runtime.liveness import Wait
@@ -67,6 +68,8 @@ class PartitionQueue:
         self.unsent: list[Outgoing] = []
         self.batch: list[Outgoing] = []
         """The messages in flight, or waiting to be sent again."""
+        self.batch_count = 0
+        """How many messages the batch has."""
         self.layout_version = 0
         """The version of the layout by which the keys of these messages were placed; 0 if there are none."""
         self.sent_s: float | None = None
@@ -116,18 +119,15 @@ class PartitionQueue:
             elif numbering.producer != producer:
                 numbering.restart(producer)
 
-            bodies = [one.body for one in self.unsent[: self.count_max]]
-            count = len(bodies)
-            if count > 1 and sum(map(len, bodies)) > size_max:
-                total_sizes = list(accumulate(map(len, bodies)))
-                count = max(1, bisect_right(total_sizes, size_max))  # a message above the limit goes alone
-            self.batch = self.unsent[:count]
-            del self.unsent[:count]
+            bodies, times = records_in(self.unsent, self.count_max)
+            count = _fitting_count(bodies, size_max)
+            is_all = count == len(bodies) < self.count_max
+            self.batch = emptied(self.unsent) if is_all else take_first(self.unsent, count)
+            self.batch_count = count
 
             # The bytes are kept, so that the broker recognises a repeated batch.
-            times = [one.timestamp_ms for one in self.batch]
             self._encoded = encode_batch(
-                bodies[:count], times, producer, numbering.sequence, transactional=transactional
+                bodies[:count], times[:count], producer, numbering.sequence, transactional=transactional
             )
             self.original_size = len(self._encoded)
             self.is_compressed = False
@@ -143,8 +143,17 @@ class PartitionQueue:
         """Remove the batch, whose outcome is known."""
         batch = self.batch
         self.batch = []
+        self.batch_count = 0
         self._encoded = b""
         return batch
+
+
+def _fitting_count(bodies: list[bytes], size_max: int) -> int:
+    """How many bodies from the front fit into a batch. A message above the limit goes alone."""
+    if len(bodies) > 1 and sum(map(len, bodies)) > size_max:
+        total_sizes = list(accumulate(map(len, bodies)))
+        return max(1, bisect_right(total_sizes, size_max))
+    return len(bodies)
 
 
 def removed(unsent: list[Outgoing], is_chosen: Callable[[Outgoing], bool]) -> list[Outgoing]:
@@ -160,28 +169,31 @@ def report_stored(queue: PartitionQueue, answer: ProduceResult) -> None:
     if time_ms != SENDERS_TIME and queue.may_be_repeated:
         time_ms = None  # the answer has the time of the repetition, and the log that of the first attempt
 
+    queue.numbering.advance(queue.batch_count)
     batch = queue.take()
     queue.retry = None
-    queue.numbering.advance(len(batch))
     queue.count_max = min(_BATCH_COUNT_MAX, queue.count_max + queue.count_max // 8 + 1)
     if answer.first_offset >= 0:
         queue.route.may_be_plain = answer.is_plain
     offset = answer.first_offset
-    for owner, run in groupby(batch, OWNER):
-        messages = list(run)
+    messages: list[Outgoing] = []
+    for owner, owned in groupby(batch, OWNER):
+        if messages:  # those of the previous owner
+            offset += _plain_size(messages) if answer.is_plain else count_in(messages)
+        messages = list(owned)
         owner.stored(messages, queue.partition, offset if answer.first_offset >= 0 else -1, time_ms)
-        offset += sum(map(_frame_size, messages)) if answer.is_plain else len(messages)
 
 
-def _frame_size(message: Outgoing) -> int:
-    """The size of a message in a plain topic. Its body has the length of a null key before that of the value."""
-    return frames.HEADER_SIZE + varint_at(message.body, 1)[0]
+def _plain_size(messages: list[Outgoing]) -> int:
+    """The size of messages in a plain topic. Each body has the length of a null key before that of the value."""
+    bodies, _ = records_in(messages)
+    return sum([frames.HEADER_SIZE + varint_at(body, 1)[0] for body in bodies])
 
 
 def report_failed(messages: list[Outgoing], error: Exception) -> None:
     """Tell the owners of these messages that sending has failed. The messages then have no owner."""
-    for owner, run in groupby(messages, OWNER):
-        failed = list(run)
+    for owner, owned in groupby(messages, OWNER):
+        failed = list(owned)
         for message in failed:
             message.owner = NOBODY
         owner.failed(failed, error)

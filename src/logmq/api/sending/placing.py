@@ -112,7 +112,7 @@ class Placer:
         return self.unplaced.pop(topic)
 
     def _place(self, route: Route, count: int | None = None) -> None:
-        """Place a topic's first `count` messages, or all. The rest is routed again."""
+        """Place a topic's first `count` single messages and runs, or all. The rest is routed again."""
         messages = self.unplaced[route.topic]
         later: list[Outgoing] = []
         if count is not None:

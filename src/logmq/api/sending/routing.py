@@ -1,14 +1,16 @@
 """Chooses the partition of each message that is sent to a topic, and leaves optional headers out for a plain one."""
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
 
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Outgoing, Run, Single
 from logmq.api.kafka.cluster import ClusterClient, Layout, LayoutWatch
 from logmq.api.kafka.key_hashes import partitions_of
 from logmq.api.kafka.retry import is_transient
+from logmq.api.sending.runs import divided, keys_in
 from logmq.client.address import Address
 from logmq.client.errors import ProtocolViolation
 from logmq.client.http_link import RequestRefused
@@ -92,9 +94,9 @@ class Route:
             self._refused_version = layout_version
             self.expire()
 
-    def can_place(self, messages: list[Outgoing]) -> bool:
+    def can_place(self, messages: Sequence[Outgoing]) -> bool:
         """Whether `place` can be called without a `refresh` before it."""
-        if not self._has_keys and any(one.key is not None for one in messages):
+        if not self._has_keys and keys_in(messages):
             self.expire()
             self._has_keys = True
         if self.may_be_plain and not self._has_optional_headers and any(map(_OPTIONAL_SIZE, messages)):
@@ -105,21 +107,23 @@ class Route:
         named = [one.partition for one in messages if one.partition is not None]
         return monotonic() < self._lookup.fresh_until_s and (not named or max(named) < self.partition_count)
 
-    def _unknown_keys(self, messages: list[Outgoing]) -> list[bytes]:
+    def _unknown_keys(self, messages: Sequence[Outgoing]) -> list[bytes]:
         """The keys for whose partitions the broker has to be asked."""
         if not self._has_strays:
             return []
-        keys = dict.fromkeys([one.key for one in messages if one.key is not None and one.partition is None])
+        keys = dict.fromkeys(keys_in(messages, to_place=True))
         return [key for key in keys if key not in self._known and key not in self._left_behind]
 
-    def prepared_count(self, messages: list[Outgoing]) -> int:
-        """How many of the first messages `place` can take after `prepare`. Others may have joined them meanwhile."""
+    def prepared_count(self, messages: Sequence[Outgoing]) -> int:
+        """How many items from the front `place` can take after `prepare`. Others may have joined them meanwhile."""
         if self._lookup is _EXPIRED:
             return 0
         unknown = set(self._unknown_keys(messages))
-        return next((number for number, one in enumerate(messages) if one.key in unknown), len(messages))
+        if not unknown:
+            return len(messages)
+        return next(index for index, one in enumerate(messages) if not unknown.isdisjoint(keys_in([one])))
 
-    async def prepare(self, messages: list[Outgoing], timeout_s: float) -> None:
+    async def prepare(self, messages: Sequence[Outgoing], timeout_s: float) -> None:
         """Find out what `place` needs for these messages. One attempt."""
         if monotonic() >= self._lookup.fresh_until_s or not self._unknown_keys(messages):
             await self.refresh(timeout_s)
@@ -207,7 +211,7 @@ class Route:
                 raise
             return None
 
-    def partition_of(self, message: Outgoing) -> int | None:
+    def partition_of(self, message: Single) -> int | None:
         """The partition that `place` would choose for one message; None if `place` is needed. For any thread."""
         fresh_until_s, count, key_hash, known = self._lookup
         if monotonic() >= fresh_until_s:
@@ -226,7 +230,7 @@ class Route:
             return _partition_of_job(message.exclusive_key, count)
         return (self.turn + 1) % count
 
-    def place(self, messages: list[Outgoing]) -> Mapping[int, list[Outgoing]]:
+    def place(self, messages: Sequence[Outgoing]) -> Mapping[int, list[Outgoing]]:
         """The messages by partition. Those that may go anywhere stay together, in a partition chosen in turn."""
         if self.may_be_plain:
             for one in filter(_OPTIONAL_SIZE, messages):
@@ -234,23 +238,21 @@ class Route:
 
         count = self.partition_count
         self.turn = default = (self.turn + 1) % count
-        keys = [one.key for one in messages if one.key is not None and one.partition is None] if count > 1 else []
-        of_keys = self._looked_up(keys) if self._has_strays else partitions_of(keys, count, self._key_hash)
+        keys = keys_in(messages, to_place=True) if count > 1 else []
+        of_keys = iter(self._looked_up(keys) if self._has_strays else partitions_of(keys, count, self._key_hash))
+
         placed: dict[int, list[Outgoing]] = defaultdict(list)
-        if len(keys) == len(messages):
-            for one, partition in zip(messages, of_keys, strict=True):
-                placed[partition].append(one)
-            return placed
-        remaining = iter(of_keys)
         for one in messages:
+            keyless = default if one.exclusive_key is None else _partition_of_job(one.exclusive_key, count)
             if one.partition is not None:
                 placed[one.partition].append(one)
-            elif one.key is not None:
-                placed[next(remaining, default)].append(one)
-            elif one.exclusive_key is not None:
-                placed[_partition_of_job(one.exclusive_key, count)].append(one)
+            elif not keys:
+                placed[keyless].append(one)
+            elif type(one) is Single:
+                placed[keyless if one.key is None else next(of_keys)].append(one)
             else:
-                placed[default].append(one)
+                for partition, part in divided(one, _partitions_in(one, of_keys, keyless)).items():
+                    placed[partition].append(part)
         return placed
 
     def _looked_up(self, keys: list[bytes]) -> Sequence[int]:
@@ -260,6 +262,13 @@ class Route:
         if self._known_size > _KNOWN_SIZE_MAX:
             self._forget_keys()
         return partitions
+
+
+def _partitions_in(run: Run, of_keys: Iterator[int], keyless: int) -> list[int]:
+    """The partition of each message of a run. Each message with a key takes the next of `of_keys`."""
+    if all(run.keys):
+        return list(islice(of_keys, len(run.keys)))
+    return [keyless if key is None else next(of_keys) for key in run.keys]
 
 
 def _partition_of_job(exclusive_key: bytes, partition_count: int) -> int:

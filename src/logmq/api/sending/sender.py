@@ -36,6 +36,7 @@ from logmq.api.sending.partition_queue import (
 )
 from logmq.api.sending.placing import Placer
 from logmq.api.sending.routing import Route
+from logmq.api.sending.runs import take_after
 from logmq.client.address import Address
 from logmq.client.errors import ClientClosed, OutcomeUnknown
 from logmq.errors import LogMQError, MessageTooLarge, UnknownPartition
@@ -168,7 +169,7 @@ class Sender:
         """Remove and return an owner's messages that were never sent, of those with a number above `after`."""
         withdrawn: list[Outgoing] = []
         for unsent in [*self._placer.unplaced.values(), *[queue.unsent for queue in self._queues.values()]]:
-            withdrawn += removed(unsent, lambda one: one.owner is owner and one.number > after)
+            withdrawn += take_after(unsent, owner, after)
         return withdrawn
 
     def drop_withdrawn(self) -> None:
@@ -500,10 +501,11 @@ class Sender:
             retry.in_doubt = False  # the broker would have recognised the batch, had an earlier attempt been stored
             return TokenRevoked(str(queue))
         if answer.code in _CAUSED_BY_A_MESSAGE:
+            count = queue.batch_count
             batch = queue.take()
-            if len(batch) > 1:
+            if count > 1:
                 queue.unsent[:0] = batch
-                queue.count_max = len(batch) // 2
+                queue.count_max = count // 2
                 return None
             if retry.in_doubt:  # an earlier attempt may have been stored before the topic's settings changed
                 self._fail_in_doubt(queue, emptied(batch), error)

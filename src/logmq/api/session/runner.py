@@ -15,7 +15,7 @@ from functools import partial
 from importlib import import_module
 from typing import Any, Protocol
 
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Single
 from logmq.api.reading.direct import NeedsHttp
 from logmq.api.record import Receipt, Record
 from logmq.api.sending.calls import DirectAttempt
@@ -130,7 +130,7 @@ class SessionThread:
         # An error refers to this frame. If that still had the task, the cycle would keep the caller's objects open.
         return tasks.pop().result()
 
-    def send(self, topic: str, message: Outgoing) -> Receipt:
+    def send(self, topic: str, message: Single) -> Receipt:
         """Send one message, on this thread if possible; returns its place once it is durable."""
         attempt = DirectAttempt(topic, message)
         try:

@@ -9,7 +9,7 @@ from functools import cached_property, partial
 from operator import call
 from typing import TYPE_CHECKING, Any, Protocol
 
-from logmq.api.arguments.values import Outgoing
+from logmq.api.arguments.values import Single
 from logmq.api.codec.value_codec import ValueCodec
 from logmq.api.kafka.cluster import ClusterClient, ConnectTimeout
 from logmq.api.reading.direct import DirectLookup
@@ -131,7 +131,7 @@ class ClientSession:
 
         return FencedSenders(self._cluster, self._new_sender)
 
-    async def send_if(self, topic: str, messages: list[Outgoing], condition: Condition) -> Receipt:
+    async def send_if(self, topic: str, messages: list[Single], condition: Condition) -> Receipt:
         """Send messages that are stored together, if the condition holds; returns the place of the last one."""
         return await self.conditional_sender.send(topic, messages, condition)
 
@@ -143,7 +143,7 @@ class ClientSession:
             raise ClientClosed
         return await self._outcome(attempt.awaited)
 
-    async def send(self, topic: str, message: Outgoing) -> Receipt:
+    async def send(self, topic: str, message: Single) -> Receipt:
         """Send one message; returns its place once it is durable."""
         awaited = message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = self._loop.time()
@@ -153,7 +153,7 @@ class ClientSession:
             await self.repair_topic(topic)
         return receipt
 
-    async def wait_again(self, message: Outgoing) -> Receipt:
+    async def wait_again(self, message: Single) -> Receipt:
         """Wait with a new deadline for a message that its heir has kept under way."""
         awaited = message.owner = AwaitedSend(loop=self._loop)
         awaited.waiting_since_s = self._loop.time()

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from logmq.api import hooks
 from logmq.api.arguments.values import Outgoing, header_bytes
+from logmq.api.codec.value_codec import envelope_of
 from logmq.api.refusals import refusing_oversized_calls
 from logmq.api.sending.buffer import SendBuffer
+from logmq.api.sending.runs import numbers_in
 from logmq.api.session.handles import TopicHandle, one_call
 from logmq.api.task_queue.conditions import NO_CONDITIONS
 from logmq.api.task_queue.current import foreign_job, must_be_awaited, task_context
@@ -35,6 +37,8 @@ if TYPE_CHECKING:
 
 _TASK = attrgetter("task")
 _ENCODED = attrgetter("encoded")
+_RUN_COUNT_MIN = 4
+"""Fewer messages are encoded faster one by one than in columns."""
 _KEY_AND_HEADERS = attrgetter("key", "headers")
 
 
@@ -258,8 +262,7 @@ class _Bulk:
         try:
             with refusing_oversized_calls, one_call(buffer):
                 for (key, headers), alike in groupby(map(self._messages.__getitem__, indexes), _KEY_AND_HEADERS):
-                    values = [message.value for message in alike]
-                    await buffer.add_all(values, key, None, shared_headers + headers or None, None)
+                    await buffer.add_alike([message.value for message in alike], key, shared_headers + headers or None)
                 await buffer.flush()
         except SendError as error:
             cause = error.__cause__
@@ -287,8 +290,17 @@ class _IdBuffer(SendBuffer):
         self._indexes = indexes
         self._ids = ids
 
+    async def add_alike(self, values: list[bytes], key: object, headers: object) -> None:
+        """Take messages that differ only in their values, and wait while too many are unanswered. Raises: SendError."""
+        if len(values) >= _RUN_COUNT_MIN:
+            await self.add_all(values, key, envelope_of(headers, None))
+            return
+        for value in values:
+            if self.add(value, key, headers, None, None):
+                await self.drain()
+
     def stored(self, messages: Sequence[Outgoing], partition: int, first_offset: int, time_ms: int | None) -> None:
         """Note the job id of each message that the broker has stored, or None if the broker has not told the offset."""
-        for offset, message in enumerate(messages, first_offset):
-            self._ids[self._indexes[message.number]] = f"{partition}-{offset}" if first_offset >= 0 else None
+        for offset, number in enumerate(numbers_in(messages), first_offset):
+            self._ids[self._indexes[number]] = f"{partition}-{offset}" if first_offset >= 0 else None
         super().stored(messages, partition, first_offset, time_ms)

@@ -188,20 +188,90 @@ def test_each_key_of_many_chunks_is_in_its_partition(mq, logmq_topic):
     assert [one.partition == partition_of(one.raw_key, 5) for one in topic.read()] == [True] * 10_000
 
 
-def test_large_values_behind_small_ones_are_not_encoded_all_at_once(mq, logmq_topic):
-    """The key function sees how far the call is ahead of the broker."""
+LARGE = "x" * 500_000
+
+
+@pytest.mark.parametrize(
+    "values",
+    [[LARGE] * 50, ["x"] * 2000 + ["x" * 3000] * 1000 + ["x" * 30_000] * 100 + [LARGE] * 50, [LARGE, "x"] * 50],
+    ids=["large", "growing", "mixed"],
+)
+def test_large_values_are_not_encoded_all_at_once(mq, logmq_topic, values):
+    """The key function sees how far the call is ahead of the broker. A chunk shows the size of the next values."""
     topic = mq.topic(logmq_topic, str)
-    large = "x" * 500_000
     ahead = []
     numbers = count()
 
     def note_lead(value: str) -> str:
-        if (number := next(numbers)) >= 3000:
-            ahead.append(number - mq.describe_topic(logmq_topic).partitions[0].end_offset)
+        if (number := next(numbers)) >= len(values) - 20:
+            stored_count = mq.describe_topic(logmq_topic).partitions[0].end_offset
+            ahead.append(values[stored_count:number].count(LARGE))
         return "k"
 
-    topic.send_many(["x"] * 3000 + [large] * 40, key=note_lead)
-    assert max(ahead[20:]) < 15
+    topic.send_many(values, key=note_lead)
+    assert max(ahead) < 15
+
+
+def test_a_key_function_may_change_its_value_and_reuse_its_key(mq, logmq_topic):
+    key = bytearray()
+
+    def take_key(value: dict) -> bytearray:
+        key[:] = value.pop("key").encode()
+        return key
+
+    topic = mq.topic(logmq_topic, dict)
+    topic.send_many([{"key": str(number), "id": number} for number in range(30)], key=take_key)
+    assert [(one.key, one.value) for one in topic.read()] == [(str(number), {"id": number}) for number in range(30)]
+
+
+@dataclass
+class Touchy:
+    """Raises an error while it is read back or compared, if `fault` says so."""
+
+    fault: str
+
+    def __post_init__(self):
+        if self.fault == "stop":
+            raise StopIteration
+
+    def __eq__(self, other):
+        if self.fault == "compare":
+            raise LookupError("cannot compare")
+        return self.fault == other.fault
+
+    __hash__ = None
+
+
+@pytest.mark.parametrize(("fault", "error"), [("stop", StopIteration), ("compare", LookupError), (7, TypeError)])
+def test_a_list_ends_at_the_first_value_whose_check_raises(mq, logmq_topic, fault, error):
+    """A later value fails in an earlier step."""
+    values = [Touchy("") for _ in range(300)]
+    values[200].fault = fault
+    values[250].fault = object()
+
+    with pytest.raises(error, match="stored the first 200 messages"):
+        mq.topic(logmq_topic, Touchy).send_many(values)
+    assert len(list(mq.topic(logmq_topic).read())) == 200
+
+
+@pytest.mark.parametrize("way", [list, iter])
+def test_a_refusal_in_the_middle_of_a_chunk_is_accounted_for_in_all_partitions(mq, logmq_topic, way):
+    mq.create_topic(name := f"{logmq_topic}-3", 3)
+    values = [b"%d" % number for number in range(3000)]
+    values[BAD_AT] += b" " * 2_000_000
+
+    with pytest.raises(logmq.SendError) as raised:
+        mq.topic(name).send_many(way(values), key=lambda value: None if int(value) % 7 == 0 else value[:4])
+
+    stored = [(one.partition, int(one.value)) for one in mq.topic(name).read()]
+    assert sorted(number for _, number in stored) == list(raised.value.stored)
+    assert set(range(BAD_AT)) <= raised.value.stored
+    assert not raised.value.unknown
+    for partition in range(3):
+        numbers = [number for place, number in stored if place == partition]
+        assert numbers == sorted(numbers)
+        if partition == partition_of(b"%d" % BAD_AT, 3):
+            assert max(numbers) < BAD_AT
 
 
 def test_a_value_that_cannot_be_decoded_affects_only_its_message(mq, logmq_topic):

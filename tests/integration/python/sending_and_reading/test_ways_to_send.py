@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from random import Random
 from typing import Any
+from unittest.mock import ANY
 
 import msgspec
 import pydantic
@@ -108,9 +109,11 @@ def test_all_ways_stop_at_the_first_wrong_value_or_key(broker, name, kind_name):
         pairs.append(random.choice(faults))
         values, keys = map(list, zip(*pairs, strict=True))
 
-        first, *others = [outcome_of(broker, f"{name}-{number}-{way}", kind, way, values, keys) for way in WAYS]
-        assert all(other == first for other in others)
-
-        error, asked_count, keyed, keyless = first
+        outcomes = {way: outcome_of(broker, f"{name}-{number}-{way}", kind, way, values, keys) for way in WAYS}
+        error, asked_count, keyed, keyless = outcomes["single"]
         assert error is not None
         assert (asked_count, len(keyed) + len(keyless)) == (good_count + 1, good_count)
+
+        assert outcomes["iterator"] == outcomes["single"]
+        for way in ("list", "tuple"):  # they may ask for the later keys of a chunk
+            assert outcomes[way] == (error, ANY, keyed, keyless)

@@ -247,11 +247,11 @@ class UnknownSchedule(RequestError):
 
 
 class ScheduleDeclared(RequestError):
-    """The schedule cannot be deleted, since a connected worker declares it and would set it again."""
+    """The schedule cannot be deleted or replaced, since a connected worker declares it and would set it again."""
 
     def __init__(self, name: str, declaration: str) -> None:
         problem = f"a connected worker declares the schedule {name!r}, and would set it again"
-        super().__init__(f"{problem}; remove {declaration} and deploy that, or stop those workers first")
+        super().__init__(f"{problem}; change or remove {declaration} and deploy that, or stop those workers first")
 
 
 class TooManySchedules(RequestError):

@@ -5,6 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
+import httpx2
 import pytest
 from tests.integration.broker import run
 from tests.support.waiting import until
@@ -93,6 +94,24 @@ def test_a_worker_sets_its_missing_schedule_again(version):
         check(1)
         operator.topic("tasks.queue.default").delete_schedule("task:nightly")
         assert check(1) == {"default": ["task:nightly"]}
+
+
+def test_a_declared_schedule_is_replaced_only_by_workers(version, logmq_own_broker, capsys):
+    log, operator = version(nightly="default"), version()
+    topic = operator.topic("tasks.queue.default")
+    replace = "schedule", "set", topic.name, "task:nightly", "x", "--every=7m", "--server", logmq_own_broker.address
+    with running(log, "default"):
+        declared = topic.schedules()
+        assert command(*replace) == 1
+        assert "`cron` or `every` from the task nightly" in capsys.readouterr().err
+        with pytest.raises(logmq.RequestError, match="a connected worker declares"):
+            topic.schedule("task:nightly", b"x", every=HOUR_S)
+        assert topic.schedules() == declared
+
+        # This is the request of a worker, also of one of 0.15.0.
+        url = f"http://{logmq_own_broker.address}/topics/{topic.name}/schedules/task:nightly"
+        body = {"value": {"task": "nightly"}, "cron": "0 5 * * *", "is_task": True}
+        assert httpx2.put(url, json=body).json()["cron"] == "0 5 * * *"
 
 
 def test_a_schedule_is_deleted_only_while_no_connected_worker_declares_it(version, logmq_own_broker, capsys):

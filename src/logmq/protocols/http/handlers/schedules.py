@@ -46,9 +46,14 @@ async def list_schedules(request: Request) -> Response:
 
 
 async def set_schedule(request: Request) -> Response:
-    """Create or replace a schedule. Its next tick moves only if the timing changes and the tick is not yet due."""
+    """Create or replace a schedule. Its next tick moves only if the timing changes and the tick is not yet due.
+
+    While a connected worker declares the schedule, a request without `is_task` is refused.
+    """
     context, session = context_of(request), session_of(request)
     name, given = check_schedule_name(request.path_params["schedule"]), await json_of(request, _NEW_SCHEDULE)
+    if not given.is_task:  # workers send it, and a new release must be able to replace the schedule of the old one
+        await _refuse_if_declared(request, request.path_params["topic"], name)
     timing = timing_of(given.cron, given.timezone, given.every_ms)
     timing.after(context.clock.now_ms())  # an invalid schedule must not create its topic
     (message,) = contents_of([NewRecord(given.value, given.key, given.headers, priority=given.priority)], only_record)
@@ -78,10 +83,15 @@ async def run_schedule(request: Request) -> Response:
 async def delete_schedule(request: Request) -> Response:
     """Delete a schedule. The records that it has appended stay. It is refused while a worker declares it."""
     topic, name = check_topic_name(request.path_params["topic"]), check_schedule_name(request.path_params["schedule"])
-    if (declaration := _declaration_of(name)) and await _is_declared(request, topic, name):
-        raise ScheduleDeclared(name, declaration)
+    await _refuse_if_declared(request, topic, name)
     await context_of(request).broker.schedules.delete(topic, name)
     return Response(status_code=204)
+
+
+async def _refuse_if_declared(request: Request, topic: str, name: str) -> None:
+    """Refuse a change of a schedule that the workers would undo. Raises: ScheduleDeclared."""
+    if (declaration := _declaration_of(name)) and await _is_declared(request, topic, name):
+        raise ScheduleDeclared(name, declaration)
 
 
 def _declaration_of(name: str) -> str | None:

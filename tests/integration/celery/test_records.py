@@ -69,6 +69,21 @@ def test_outcomes_are_reported(url: str, namespace: str, log: logmq.Client, pool
 
 
 @pytest.mark.slow
+def test_wait_follows_an_id_that_is_sent_again(url: str, namespace: str, log: logmq.Client) -> None:
+    server = url.removeprefix("logmq://").partition("/")[0]
+    with Project(url, result_backend=None) as project:
+        uuid = project.task("nap").delay(0).id
+        wait = "task", "wait", uuid, "--group", namespace, "--server", server
+        project.worker()
+        assert command(*wait, f"--timeout={WAIT_S}") == 0
+
+        project.task("fail").apply_async(task_id=uuid)
+        assert command(*wait, f"--timeout={WAIT_S}") == 4
+        project.task("nap").apply_async([0], task_id=uuid, countdown=3600)
+        assert command(*wait, "--timeout=0") == 124
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("pool", ["prefork", pytest.param("gevent", marks=long)])
 def test_a_hard_time_limit_is_one_failure(
     url: str, namespace: str, log: logmq.Client, tmp_path: Path, pool: str

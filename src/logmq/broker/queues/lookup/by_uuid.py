@@ -11,6 +11,7 @@ A *trace* is what the lookup knows about one job. A trace is *stale* if its job 
 
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from logmq.broker.queues.lookup.ends import is_final, last_end, message_of, stored_ends, unmoved_ends
 from logmq.broker.queues.lookup.states import finished_report, has_ended, report_of, state_of
@@ -51,6 +52,11 @@ class Trace:
         if end is None or end.record is None or end.outcome != "retried" or end.has_next_attempt:
             return None
         return end.record.finished_ms
+
+    @property
+    def may_be_sent_again(self) -> bool:
+        """Whether its worker reports runs, as Celery's does. Celery runs a task again if its id is sent again."""
+        return self.end is not None and (self.end.is_reported or self.end.is_provisional)
 
     def note(self, end: StoredEnd | None) -> None:
         """Make `end` the job's last record, unless it is None or has only a result."""
@@ -102,6 +108,24 @@ class UuidLookup:
         # Before a job counts as unknown, make sure that no queue has forgotten it by moving away.
         if lacking:
             self._check_still_served()
+        return found
+
+    async def later_jobs(self, traces: dict[str, Trace]) -> dict[str, Trace]:
+        """The jobs without a record that were sent with the uuids of these jobs, and will run in their own right."""
+        earlier = {uuid: trace for uuid, trace in traces.items() if trace.may_be_sent_again}
+        if not earlier:
+            return {}
+
+        def is_later(served: ServedQueue, uuid: str, id: JobId) -> bool:
+            trace = earlier[uuid]
+            if served is trace.served and id.partition == trace.id.partition:
+                return id.offset > trace.id.offset
+            return not has_ended(served, id)
+
+        found = {}
+        for served in self._queues:
+            unrecorded = await served.uuids.find_unrecorded(earlier, self.damage, partial(is_later, served))
+            found |= {uuid: Trace(served, id, uuid, task) for uuid, (id, task) in unrecorded.items()}
         return found
 
     def _steps(self) -> Iterator[tuple[_Step, ServedQueue]]:

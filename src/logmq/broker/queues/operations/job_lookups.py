@@ -232,6 +232,7 @@ class JobLookups:
         # `with_outdated` would also find the jobs that their ids no longer lead to.
         lookup = UuidLookup(queues, with_results=False, with_outdated=False)
         traces = await lookup.locate(uuids)
+        traces |= await lookup.later_jobs(traces)
         found = []
         for uuid in uuids:
             # If the lookup has not found the job, its record may have been kept beyond its retention.

@@ -4,7 +4,7 @@ They are in their messages or dead letters. The queue decodes messages for that 
 a lasting backlog that would take long to decode then.
 """
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from logmq.broker.queues.core.queue import Queue
@@ -47,11 +47,11 @@ class Uuids:
         """Since when an index of the queue's topic has been far behind; None if none is."""
 
     async def find_unrecorded(
-        self, uuids: Collection[str], damage: list[Damaged]
+        self, uuids: Collection[str], damage: list[Damaged], is_wanted: Callable[[str, JobId], bool] | None = None
     ) -> dict[str, tuple[JobId, str | None]]:
         """The ids and tasks of those of these jobs that have no record in the results topic yet, and of some that do.
 
-        An outbox may have sent a job twice. The first copy is the one that runs.
+        An outbox may have sent a job twice. The first copy is the one that runs. `is_wanted` leaves out copies.
         For `damage`, see `JobIndex.messages_of_uuids`. Raises: Unavailable.
         """
         found: dict[str, tuple[JobId, str | None]] = {}
@@ -59,11 +59,12 @@ class Uuids:
             index = self._index_of(partition)
             async for message in index.messages_of_uuids(uuids, damage, start):
                 task, uuid = identity_of(message)
-                if uuid is not None and uuid in uuids:
-                    found.setdefault(uuid, (JobId(partition, message.offset), task))
+                id = JobId(partition, message.offset)
+                if uuid is not None and uuid in uuids and (is_wanted is None or is_wanted(uuid, id)):
+                    found.setdefault(uuid, (id, task))
             if index.is_replaced:
                 # The queue has got another version during the reads, so the offsets that were found may be wrong.
-                return await self.find_unrecorded(uuids, damage)
+                return await self.find_unrecorded(uuids, damage, is_wanted)
         return found
 
     def _starts(self) -> dict[int, int]:

@@ -466,9 +466,12 @@ class AsyncLog:
         """
         return await outbox_admin(self, self._session().admin, group).cancel(ids)
 
-    async def forget_outbox(self, name: str, *, group: str | None = None) -> None:
-        """Stop expecting a relay for an outbox that is no longer used. This does not touch its table."""
-        await outbox_admin(self, self._session().admin, group).forget(name)
+    async def forget_outbox(self, name: str, *, group: str | None = None) -> bool:
+        """Stop expecting a relay for an outbox that is no longer used. This does not touch its table.
+
+        Returns whether `list_outboxes` had an outbox with this name.
+        """
+        return await outbox_admin(self, self._session().admin, group).forget(name)
 
     async def override_limit(
         self, name: str, *, max_in_progress: int | None = None, rate: float | None = None, group: str | None = None

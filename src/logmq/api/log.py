@@ -472,9 +472,12 @@ class Log(ABC):
         """
         return self._administer(lambda admin: outbox_admin(self, admin, group).cancel(ids))
 
-    def forget_outbox(self, name: str, *, group: str | None = None) -> None:
-        """Stop expecting a relay for an outbox that is no longer used. This does not touch its table."""
-        self._administer(lambda admin: outbox_admin(self, admin, group).forget(name))
+    def forget_outbox(self, name: str, *, group: str | None = None) -> bool:
+        """Stop expecting a relay for an outbox that is no longer used. This does not touch its table.
+
+        Returns whether `list_outboxes` had an outbox with this name.
+        """
+        return self._administer(lambda admin: outbox_admin(self, admin, group).forget(name))
 
     def override_limit(
         self, name: str, *, max_in_progress: int | None = None, rate: float | None = None, group: str | None = None

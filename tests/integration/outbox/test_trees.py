@@ -108,7 +108,8 @@ def test_an_outbox_without_a_relay_holds_a_tree_until_it_is_forgotten(shop):
     assert ask(shop, root, outboxes=["gone"]) == "the outbox gone, which has no relay"
     assert [(one.name, one.lacks_relay) for one in shop.log.list_outboxes()] == [("gone", True)]
 
-    shop.log.forget_outbox("gone")
+    assert not shop.log.forget_outbox("nope")
+    assert shop.log.forget_outbox("gone")
     assert ask(shop, root, outboxes=["gone"]) is None
     assert shop.log.list_outboxes() == []
     assert ask(shop, root, 2, outboxes=["gone"]) is not None

@@ -48,10 +48,12 @@ class OutboxAdmin:
             self._admin.caller("cancel refused rows").call_at_most_once, await self._lines(), wanted
         )
 
-    async def forget(self, name: str) -> None:
-        """Stop expecting a relay."""
+    async def forget(self, name: str) -> bool:
+        """Stop expecting a relay. Returns whether the outbox was listed."""
         request = calls.FORGET_OUTBOX(group=self._group, outbox=checked(name, str, "name"))
+        was_listed = any(line.name == name for line in await self._lines())
         await self._admin.call(f"forget outbox {name}", request)
+        return was_listed
 
     async def _lines(self) -> list[calls.OutboxLine]:
         found = await self._admin.call("list outboxes", calls.LIST_OUTBOXES(calls.OutboxesQuery(self._group)))

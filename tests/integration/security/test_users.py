@@ -65,6 +65,14 @@ def test_a_directory_in_use_is_left_alone(tmp_path: Path) -> None:
     assert "in use by another LogMQ process" in words
 
 
+def test_only_a_new_user_creates_a_data_directory(tmp_path: Path) -> None:
+    """A wrong path must not look like a broker without users."""
+    for words in ("list",), ("delete", "root", "--yes"):
+        code, _, printed = logmq("user", *words, "--data-dir", str(tmp_path / "data"))
+        assert code == 1 and "is not a LogMQ data directory" in printed
+    assert not (tmp_path / "data").exists()
+
+
 def test_a_password_on_the_command_line_is_refused() -> None:
     """Everybody on the machine could read it; in the variable of the address it may stand."""
     server = f"logmq://alice:secret@{refusing_address()}"

@@ -26,6 +26,7 @@ from logmq.cli.options.passwords import new_password
 from logmq.cli.output.terminal import print_list
 from logmq.client.address import Address
 from logmq.client.replies import UserSummary
+from logmq.errors import UnreadableDirectory
 from logmq.remote.calls import TextClient
 from logmq.runtime.clock import SYSTEM_CLOCK
 
@@ -77,7 +78,7 @@ def add(
     name: str, superuser: bool, password_file: str | None, server: Address, data_dir: Path | None, cluster: str | None
 ) -> None:
     """Add a user. Add the first one before the broker runs, with --data-dir or --cluster."""
-    storage = _storage_of(data_dir, cluster)
+    storage = _storage_of(data_dir, cluster, may_be_new=True)
     password = new_password(name, password_file)
     if storage is not None:
         _with_users(storage, lambda users: users.add(name, password, superuser=superuser))
@@ -132,14 +133,20 @@ def _summary(user: User) -> UserSummary:
 # -- without a running broker, which is how the first user is created --------------------------------------------------
 
 
-def _storage_of(data_dir: Path | None, cluster: str | None) -> Config | None:
-    """The data directory or cluster whose users to manage directly; None: ask a broker. Raises: click.UsageError."""
+def _storage_of(data_dir: Path | None, cluster: str | None, *, may_be_new: bool = False) -> Config | None:
+    """The data directory or cluster whose users to manage directly; None: ask a broker.
+
+    Raises: click.UsageError, UnreadableDirectory.
+    """
     if data_dir is not None and cluster is not None:
         raise click.UsageError("give --data-dir or --cluster, not both")
     if data_dir is None and cluster is None:
         return None
     from logmq.config import Config  # noqa: PLC0415
+    from logmq.storage.local.names import META  # noqa: PLC0415
 
+    if data_dir is not None and not may_be_new and not (data_dir / META).exists():
+        raise UnreadableDirectory(f"{data_dir} is not a LogMQ data directory: it holds no {META}")
     return Config(cluster=cluster) if data_dir is None else Config(data_dir=data_dir)
 
 

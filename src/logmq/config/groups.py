@@ -253,6 +253,12 @@ def is_task_queue(group: str, topic: str) -> bool:
     return topic.startswith(f"{group}.queue.")
 
 
+def short_name_problem(group: str, queue: str) -> str:
+    """Says why a limit must not name a queue of tasks by its short name."""
+    problem = f"the limit would have no effect, since there is no topic {queue}"
+    return f"{problem}; for the queue {queue} of your tasks, set it for {group}.queue.{queue}"
+
+
 def for_queue(values: Mapping[str, Any], topic: str) -> dict[str, Any]:
     """A group's values, with the limits of one queue in place of the group's."""
     merged = dict(values)

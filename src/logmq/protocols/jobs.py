@@ -18,8 +18,8 @@ from contextlib import asynccontextmanager, suppress
 from msgspec.structs import replace
 
 from logmq.broker.broker import BrokerCore
-from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC
-from logmq.errors import LogMQError, NotAuthorized
+from logmq.config.groups import AUTOMATIC, DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_LIMITS, short_name_problem
+from logmq.errors import InvalidSetting, InvalidTopicName, LogMQError, NotAuthorized, UnknownTopic
 from logmq.security.access import Access, Operation, ResourceType
 from logmq.security.security import Security
 from logmq.security.session import Session
@@ -55,6 +55,20 @@ def require_settings(
     for source in broker.queue_registry.of_group(group):
         access.require(Operation.READ, ResourceType.TOPIC, source)
     return str(session.principal), session.address
+
+
+async def refuse_short_names(broker: BrokerCore, group: str, changes: Mapping[str, str | None]) -> None:
+    """Refuse a limit for a missing topic that has the short name of a queue of the group. Raises: InvalidSetting."""
+    for name, value in changes.items():
+        setting, _, subject = name.partition(":")
+        # A handler sets NEVER_SKIP by itself, perhaps ahead of its topic.
+        is_limit = setting in QUEUE_LIMITS and setting != NEVER_SKIP and value is not None
+        if is_limit and f"{group}.queue.{subject}" in broker.topics.by_name:
+            with suppress(InvalidTopicName):  # the check of the settings reports it
+                try:
+                    await broker.topics.find(subject)
+                except UnknownTopic:
+                    raise InvalidSetting(name, short_name_problem(group, subject)) from None
 
 
 def unopened_for(broker: BrokerCore, access: Access, group: str, topics: Iterable[str]) -> list[str]:

@@ -9,6 +9,7 @@ _SIMILARITY_MIN = 0.75
 """Two swapped letters in a name of four reach this."""
 _DOTTED_SIMILARITY_MIN = 0.85
 """Names with dots have long prefixes in common."""
+_LETTERS_MIN = 3
 _DIGITS = re.compile(r"[0-9]+")
 
 
@@ -16,6 +17,14 @@ def did_you_mean(name: str, known: Collection[str]) -> str | None:
     """The question that offers the known names which resemble `name`; None if there are none, or if it is known."""
     similar = [] if name in known else _similar_names(name, known)
     return f"did you mean {' or '.join(similar)}?" if similar else None
+
+
+def differs_in_one_letter(name: str, other: str) -> bool:
+    """Whether one name is the other with a wrong letter. `did_you_mean` does not notice that in three letters."""
+    if len(name) != len(other) or len(name) < _LETTERS_MIN:
+        return False
+    differences = [pair for pair in zip(name, other, strict=True) if pair[0] != pair[1]]
+    return len(differences) == 1 and all(letter.isalpha() for letter in differences[0])
 
 
 def _similar_names(name: str, known: Collection[str]) -> list[str]:

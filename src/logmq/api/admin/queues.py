@@ -22,7 +22,15 @@ from logmq.api.reading.key_watches import JobWatch
 from logmq.api.record import Receipt, Record, time_of
 from logmq.client.errors import ServerError, TimedOut
 from logmq.client.listings import listed_jobs, listed_queues
-from logmq.config.groups import DEAD_LETTER_TOPIC, NEVER_SKIP, QUEUE_SETTINGS, for_queue, is_task_queue, limit_name
+from logmq.config.groups import (
+    DEAD_LETTER_TOPIC,
+    NEVER_SKIP,
+    QUEUE_SETTINGS,
+    for_queue,
+    is_task_queue,
+    limit_name,
+    short_name_problem,
+)
 from logmq.diagnostics.log_relay import logger
 from logmq.errors import (
     InvalidJobId,
@@ -435,8 +443,7 @@ class QueueAdmin:
         topics = await self._admin.topics()
         task_topic = f"{self._group}.queue.{self._topic}"
         if self._topic not in topics and (self._group == DEFAULT_GROUP or task_topic in topics):
-            problem = f"the limit would have no effect, since there is no topic {self._topic}"
-            raise ValueError(f"{problem}; for the queue {self._topic} of your tasks, set it for {task_topic}")
+            raise ValueError(short_name_problem(self._group, self._topic))
 
     async def forbid_skipping(self) -> None:
         """Turn `NEVER_SKIP` on for this queue. Without the right to do so, check that an operator has."""

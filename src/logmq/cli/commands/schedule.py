@@ -17,7 +17,7 @@ from logmq.cli.options.parameters import (
     priority_option,
     show_time,
 )
-from logmq.cli.options.typed_names import NameOf, suggest_before_creating
+from logmq.cli.options.typed_names import NameOf, force_option, refuse_typos
 from logmq.cli.output.terminal import print_json, print_table, visible_text
 from logmq.client.address import Address
 from logmq.client.listings import listed_schedules
@@ -70,6 +70,7 @@ def list_schedules(topic: str | None, server: Address, output: OutputFormat) -> 
 @click.option("--key", "-k", metavar="KEY", help="Key of the message. The key determines the partition.")
 @priority_option(help="Let queues hand out the message before those with a lower priority.")
 @headers_option(help="Header of the message; can be repeated.")
+@force_option
 @server_option
 def set_schedule(
     topic: str,
@@ -81,16 +82,21 @@ def set_schedule(
     key: str | None,
     priority: int | None,
     headers: tuple[tuple[str, str], ...],
+    force: bool,
     server: Address,
 ) -> None:
-    """Create a schedule, or replace the one with this name."""
+    """Create a schedule, or replace the one with this name.
+
+    The schedule of a task with `cron` or `every` cannot be replaced while a worker with that task is connected.
+    """
     if (cron is None) == (every_ms is None):
         raise click.UsageError("pass either --cron or --every")
     if priority:
         from logmq.records.job_headers import PRIORITY  # noqa: PLC0415 - it loads the settings
 
         headers += ((PRIORITY, str(priority)),)
-    suggest_before_creating()
+    if not force:
+        refuse_typos(_corrections_of_topic(server, topic))
     request = set_request(
         topic,
         name,
@@ -104,6 +110,15 @@ def set_schedule(
     answer = call(server, request)
     click.echo(f"set schedule {name} of {topic}; its next tick is at {show_time(answer.next_tick_ms)}", err=True)
     _print_problem(answer)
+
+
+def _corrections_of_topic(server: Address, topic: str) -> list[str]:
+    from logmq.remote.known_names import corrections  # noqa: PLC0415 - the other subcommands do not need it
+
+    group, _, queue = topic.partition(".queue.")
+    if group and queue:  # their common prefix would make the topics of all queues look alike
+        return corrections(server, [("group", group), ("queue", queue)])
+    return corrections(server, [("topic", topic)])
 
 
 @schedule.command()

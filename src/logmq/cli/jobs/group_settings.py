@@ -5,7 +5,7 @@ import click
 from logmq.cli.jobs.group_queues import group_argument
 from logmq.cli.options.broker import server_option
 from logmq.cli.options.parameters import NameAndValue, OutputFormat, format_option
-from logmq.cli.options.typed_names import force_option, suggest_before_creating
+from logmq.cli.options.typed_names import force_option
 from logmq.cli.output.terminal import print_json, print_table
 from logmq.client.address import Address
 from logmq.remote.calls import call
@@ -42,13 +42,14 @@ def settings(
     \b
         logmq group settings shop --set queue.rate.limit:emails=5
     """
-    if changes or resets:
-        from logmq.cli.jobs.setting_changes import checked_changes  # noqa: PLC0415 - it loads the settings
+    from logmq.cli.jobs.setting_changes import checked_changes, corrections_of_group  # noqa: PLC0415 - a slow import
 
+    if changes or resets:
         changed = checked_changes(server, name, changes, resets, is_forced=force)
         request = ALTER_GROUP_SETTINGS(GroupSettingsChange({**changed}), group=name)
     else:
-        suggest_before_creating()
+        for line in corrections_of_group(server, name):
+            click.echo(line, err=True)
         changed = {}
         request = LIST_GROUP_SETTINGS(group=name)
 

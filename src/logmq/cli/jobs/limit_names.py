@@ -9,6 +9,7 @@ from logmq.errors import LogMQError
 from logmq.remote.calls import call
 from logmq.remote.known_names import corrections_among
 from logmq.values.escaping import visible_line
+from logmq.values.similar_names import differs_in_one_letter
 from logmq.wire.http.queues import LIST_KEYS, LIST_QUEUES_OF_GROUP, KeysQuery
 
 _KEYS_EXAMINED = KeysQuery(100)
@@ -26,6 +27,10 @@ class KnownLimits(NamedTuple):
         """A line that says which limit was probably meant. There is none unless `name` seems to be a mistake."""
         if name not in self.names and name in self.by_task:
             return [visible_line(f"{name} is a task, whose limit has another name; did you mean {self.by_task[name]}?")]
+        # An application has few limits, and their names are often acronyms.
+        close = sorted(one for one in self.names if differs_in_one_letter(name, one))
+        if close and name not in self.names:
+            return [visible_line(f"found no limit {name}; did you mean {' or '.join(close)}?")]
         return corrections_among(self.names, "limit", name)
 
 

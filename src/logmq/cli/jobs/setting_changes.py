@@ -8,8 +8,10 @@ import click
 from logmq.cli.jobs.limit_names import known_limits
 from logmq.cli.options.typed_names import refuse_typos
 from logmq.client.address import Address
+from logmq.client.listings import listed_queues
 from logmq.config.groups import OVERRIDE_SETTINGS, QUEUE_LIMITS, is_task_queue, limit_name
 from logmq.errors import LogMQError, UnknownTopic
+from logmq.remote.admin import list_groups
 from logmq.remote.calls import call
 from logmq.remote.known_names import corrections, corrections_among
 from logmq.values.escaping import visible_line
@@ -34,8 +36,22 @@ def checked_changes(
     doubtful = sorted(values.keys() | (removed - stored))
     if doubtful and not is_forced:
         refuse_typos(subjects.corrections(doubtful))
-    subjects.warn_of_missing_topics(values)
+    subjects.warn_of_missing_queues(values)
     return {**values, **dict.fromkeys(removed)}
+
+
+def corrections_of_group(server: Address, group: str) -> list[str]:
+    """A line if an unknown group resembles another, or has the name of a queue of tasks. It raises no error."""
+    if lines := corrections(server, [("group", group)]):
+        return lines
+
+    with suppress(LogMQError):
+        for one in call(server, listed_queues):
+            is_meant = is_task_queue(one.group, one.topic) and group in {one.topic, queue_name(one.group, one.topic)}
+            if is_meant and all(known["name"] != group for known in list_groups(server)):
+                example = f"logmq group settings {one.group} --set queue.rate.limit:{one.topic}=5"
+                return [visible_line(f"found no group {group}, but a queue of {one.group}; limit it as in: {example}")]
+    return []
 
 
 def _own_settings(server: Address, group: str) -> set[str]:
@@ -46,7 +62,7 @@ def _own_settings(server: Address, group: str) -> set[str]:
 
 
 class _Subjects:
-    """Finds what the settings of one group name. Whatever the user may not look up is taken as it was typed."""
+    """Finds what the settings of one group name."""
 
     def __init__(self, server: Address, group: str) -> None:
         self._server = server
@@ -66,25 +82,34 @@ class _Subjects:
 
     def corrections(self, names: Iterable[str]) -> list[str]:
         """A line for each misspelling in the group's name, or else in the subjects of these settings."""
-        if not self._topics and (lines := corrections(self._server, [("group", self._group)])):
+        if not self._topics and (lines := corrections_of_group(self._server, self._group)):
             return lines
 
         lines = []
         for setting, _, subject in (name.partition(":") for name in names):
             if setting in OVERRIDE_SETTINGS:
                 lines += known_limits(self._server, self._group).corrections(subject)
-            elif setting in QUEUE_LIMITS and subject and self._is_missing(subject):
+            elif setting in QUEUE_LIMITS and subject and not self._exists(subject):
                 lines += self._corrections_of_topic(subject)
         return list(dict.fromkeys(lines))
 
-    def warn_of_missing_topics(self, names: Iterable[str]) -> None:
-        """Say which of these settings have no effect yet, since their topics do not exist."""
+    def warn_of_missing_queues(self, names: Iterable[str]) -> None:
+        """Say which of these settings have no effect yet, or may have none, since the group lacks their queues."""
         for setting, _, topic in (name.partition(":") for name in names):
-            if setting in QUEUE_LIMITS and topic and self._is_missing(topic):
-                warning = f"there is no topic {topic} yet, so {setting} has no effect until there is"
-                if not self._topics and ".queue." not in topic:
+            if setting in QUEUE_LIMITS and topic and topic not in self._topics:
+                warning = self._warning(setting, topic)
+                may_have_tasks = bool(self._task_queues) or not self._topics
+                if may_have_tasks and ".queue." not in topic:
                     warning += f"; for a queue of tasks, name the topic {self._task_topic(topic)}"
                 click.echo(visible_line(warning), err=True)
+
+    def _warning(self, setting: str, topic: str) -> str:
+        exists = self._exists(topic)
+        if exists is None:
+            return f"you may not see the topic {topic}, so check its name: with a wrong one, {setting} has no effect"
+        if exists:
+            return f"{self._group} has no queue for the topic {topic} yet, so {setting} has no effect until it has"
+        return f"there is no topic {topic} yet, so {setting} has no effect until there is"
 
     def _is_short_name(self, name: str) -> bool:
         """Whether a name stands for a queue of tasks, which may not exist yet, rather than for a topic."""
@@ -94,7 +119,8 @@ class _Subjects:
             return True
         has_only_tasks = len(self._task_queues) == len(self._topics)
         is_application = has_only_tasks and (bool(self._topics) or self._group == DEFAULT_GROUP)
-        return self._is_missing(name) and (is_application or self._exists(self._task_topic(name)) is True)
+        # The user of an application may see only that application's topics.
+        return not self._exists(name) and (is_application or self._exists(self._task_topic(name)) is True)
 
     def _corrections_of_topic(self, topic: str) -> list[str]:
         if is_task_queue(self._group, topic):  # their common prefix would make all these topics look alike
@@ -104,9 +130,6 @@ class _Subjects:
 
     def _task_topic(self, queue: str) -> str:
         return f"{self._group}.queue.{queue}"
-
-    def _is_missing(self, topic: str) -> bool:
-        return self._exists(topic) is False
 
     def _exists(self, topic: str) -> bool | None:
         """Whether a topic exists; None if the user cannot find out."""

@@ -76,6 +76,18 @@ def require_intended_application(server: Address, group: str, task: str) -> None
         raise click.UsageError(visible_line(f"{problem}; pass {advice}, or create it with --application {group}"))
 
 
+def meant_applications(server: Address, group: str, task: str | None) -> list[str]:
+    """The applications that a user who has named none has probably meant, since the default lacks what was asked."""
+    if _is_application_named():
+        return []
+    existing = {one.group for one in _task_queues(server)}
+    if task is None:
+        return [] if group in existing else _others(group, existing)
+    if queues_of_task(server, group, task):
+        return []
+    return [name for name in _others(group, existing) if queues_of_task(server, name, task)]
+
+
 def may_mean_another_application(server: Address, group: str) -> bool:
     """Whether the user has named no application, although the broker has one other than the default."""
     return not _is_application_named() and any(one.group != group for one in _task_queues(server))

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from typing import Any, NamedTuple
 
 import click
@@ -12,7 +12,7 @@ from logmq.cli.exits import ExitCode
 from logmq.cli.jobs import group_queues, task_failures, task_outboxes
 from logmq.cli.jobs.group_queues import counted_jobs, state_choice
 from logmq.cli.jobs.prospects import JobRef, sample_of_search
-from logmq.cli.jobs.task_applications import application_option, name_others, suggest_or_name_others
+from logmq.cli.jobs.task_applications import application_option, meant_applications, name_others, suggest_or_name_others
 from logmq.cli.jobs.task_selection import (
     UNTIL_HELP,
     filter_fields,
@@ -31,10 +31,13 @@ from logmq.cli.output.terminal import ProgressLine
 from logmq.client.address import Address
 from logmq.client.http_link import HttpLink
 from logmq.client.progress import progress_reports
+from logmq.errors import NotAuthorized
 from logmq.remote.calls import call
+from logmq.remote.known_names import corrections
 from logmq.values.escaping import visible_line
 from logmq.wire.http import tasks as calls
 from logmq.wire.http.queues import CANCEL_JOBS, RETRY_JOBS, JobsToCancel, JobsToRetry
+from logmq.wire.http.trees import DESCRIBE_TREE
 from logmq.wire.job_records import as_uuid
 from logmq.wire.job_state import CANCELLED_BY_DEFAULT, RETRIED_BY_DEFAULT, CountedState, RetriedState
 
@@ -99,7 +102,7 @@ def retry(server: Address, yes: bool, fresh: bool, out_of_order: bool, **options
     count = changed.job_count
     group_queues.report_retry(server, change.group, count, changed.sample, skipped_count=changed.skipped_count)
     if not count and not changed.skipped_count:
-        _explain_no_match(server, change.group)
+        _explain_no_match(server, change)
     if count and (change.release or change.failure):
         query = calls.FailuresQuery(change.group)  # a child can be in another queue than its parent
         task_failures.advise_on_unstarted(query, call(server, calls.LIST_FAILURES(query)))
@@ -127,14 +130,28 @@ def cancel(server: Address, yes: bool, refused: bool, **options: Any) -> None:
 
     click.echo(f"{counted_jobs(changed.job_count)} cancelled", err=True)
     if not changed.job_count:
-        _explain_no_match(server, change.group)
+        _explain_no_match(server, change)
 
 
-def _explain_no_match(server: Address, group: str) -> None:
-    """Say where the jobs may be that a change has not found. Raises: SystemExit, if a name seems misspelled."""
+def _explain_no_match(server: Address, change: _Change) -> None:
+    """Say where the jobs may be that a change has not found. Raises: SystemExit or UnknownJob, for a wrong name."""
     if suggest_names():
         raise SystemExit(ExitCode.REFUSED)
-    name_others(server, group)
+    if meant := meant_applications(server, change.group, change.task):
+        advice = " or ".join(f"--application {name}" for name in meant)
+        click.echo(
+            visible_line(f"logmq: no application was named, so {change.group} was used; pass {advice}"), err=True
+        )
+        raise SystemExit(ExitCode.REFUSED)
+
+    if change.tree is not None:
+        with suppress(NotAuthorized):
+            call(server, DESCRIBE_TREE(group=change.group, root=change.tree))  # fails for an unknown tree
+    if change.schedule is not None:
+        # This is no error: a script may delete one of many similar schedules, and then cancel its jobs.
+        for line in corrections(server, [("schedule", change.schedule)]):
+            click.echo(line, err=True)
+    name_others(server, change.group)
 
 
 def _cancel_refused(server: Address, change: calls.TaskToCancel, yes: bool) -> _Changed | None:

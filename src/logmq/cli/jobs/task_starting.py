@@ -121,7 +121,7 @@ def enqueue(
     Like `remote_task`, this does not import the task. So only the worker checks the name and the arguments, no
     middleware runs here, and the job lacks the priority and expires of the task's decorator.
 
-    If a name looks like a typo, the command says so, and on a terminal asks for confirmation.
+    If a name looks like a typo, the command asks for confirmation. Without a terminal, it then needs --yes.
     """
     from logmq.api.client import Client  # noqa: PLC0415 - the other subcommands do not need the Python API
 
@@ -136,7 +136,9 @@ def enqueue(
 
     require_intended_application(server, group, name)
     has_typo = suggest_names()  # first, since the job makes its task and its queue exist
-    if has_typo and not yes and sys.stdin.isatty() and sys.stderr.isatty():
+    if has_typo and not yes:
+        if not (sys.stdin.isatty() and sys.stderr.isatty()):
+            raise click.UsageError("nothing was enqueued; if the name is right, pass --yes")
         confirm_or_exit("Enqueue the job anyway?", "nothing was enqueued")
     with client, _noting_lost_answer(group, name):
         job = task.enqueue(*args or [], **kwargs or {})

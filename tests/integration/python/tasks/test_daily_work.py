@@ -216,7 +216,9 @@ def test_enqueue_stores_nothing_if_an_option_is_wrong(mq, run, wrong):
         ("make_invoice", True, "y", 0, 2),
         ("make_invoice --yes", True, "n", 0, 2),
         ("shop.make_invoice", True, "n", 0, 2),
-        ("make_invoice", False, "n", 0, 2),
+        ("make_invoice", False, "n", 2, 1),
+        ("make_invoice --yes", False, "n", 0, 2),
+        ("send_mail --queue emails", False, "n", 0, 2),
     ],
 )
 def test_enqueue_asks_a_person_before_it_stores_a_typo(
@@ -469,8 +471,9 @@ def test_a_user_who_may_not_read_a_queue_is_told_so(stage, run, monkeypatch):  #
         ("task workers --application shpo", 0, "shop"),
         ("task jobs --queue defualt", 1, "default"),
         ("task failures --task make_invoice", 0, "shop.make_invoice"),
-        ("task enqueue make_invoice", 0, "shop.make_invoice"),
-        ("task enqueue shop.make_invoice --queue defualt", 0, "default"),
+        ("schedule set ordrs tick 1 --every 1h", 2, "orders"),
+        ("task enqueue make_invoice", 2, "shop.make_invoice"),
+        ("task enqueue shop.make_invoice --queue defualt", 2, "default"),
     ],
 )
 def test_every_kind_of_name_gets_a_suggestion(mq, run, command, expected_code, meant):
@@ -481,12 +484,11 @@ def test_every_kind_of_name_gets_a_suggestion(mq, run, command, expected_code, m
     assert code == expected_code and printed.count(f"; did you mean {meant}?\n") == 1
 
 
-@pytest.mark.parametrize("command", ["produce ordrs 1", "schedule set ordrs tick 1 --every 1h"])
 @pytest.mark.parametrize("is_terminal", [False, True])
-def test_a_person_hears_of_a_typo_that_creates_a_topic(mq, run, monkeypatch, command, is_terminal):
+def test_a_person_hears_of_a_typo_that_creates_a_topic(mq, run, monkeypatch, is_terminal):
     mq.topic("orders").send(b"1")
     monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
-    code, printed = run(*command.split())
+    code, printed = run("produce", "ordrs", "1")
     assert code == 0 and ("did you mean orders?" in printed) == is_terminal
 
 

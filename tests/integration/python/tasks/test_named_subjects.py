@@ -4,6 +4,7 @@ import json
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from uuid import uuid4
 
 import httpx2
 import pytest
@@ -73,6 +74,90 @@ def test_python_refuses_a_limit_for_the_short_name_of_a_queue(mq):
     mq.queue(APPLICATION, "email").set_limits(rate_limit=1)
 
 
+def test_http_refuses_a_limit_for_the_short_name_of_a_queue(mq, logmq_own_broker):
+    def change(name, value):
+        url = f"http://{logmq_own_broker.address}/groups/{APPLICATION}/settings"
+        return httpx2.patch(url, json={"settings": {name: value}})
+
+    define(mq, "mail", queue="emails").enqueue()
+    refusal = change("queue.rate.limit:emails", "1")
+    assert refusal.status_code == 400 and f"set it for {APPLICATION}.queue.emails" in refusal.text
+    assert change("queue.rate.limit:emails", None).is_success
+    assert change("queue.rate.limit:email", "1").is_success
+    assert change("queue.never.skip:emails", "true").is_success  # as a handler does ahead of its topic
+    mq.create_topic("emails")
+    assert change("queue.rate.limit:emails", "1").is_success
+
+
+def test_a_limit_for_a_topic_that_the_group_does_not_work_on_gets_a_warning(mq, run):
+    mq.create_topic("orders")
+    define(mq, "index").enqueue()
+    warning = run(f"group settings {APPLICATION} --set queue.rate.limit:orders=1").err
+    assert "has no queue for the topic orders" in warning and f"name the topic {APPLICATION}.queue.orders" in warning
+    assert run(f"group settings {APPLICATION} --set queue.rate.limit:default=1").err == ""
+
+
+def test_a_user_with_few_rights_does_not_limit_nothing_unnoticed(stage, run, monkeypatch):  # noqa: F811
+    with logmq.Client(stage.broker.address, user="root", password=PASSWORD, application="shop") as mq:
+        define(mq, "mail", queue="emails").enqueue()
+    monkeypatch.setenv("LOGMQ_SERVER", stage.broker.address)
+    monkeypatch.setenv("LOGMQ_USER", "ada")
+    monkeypatch.setenv("LOGMQ_PASSWORD", PASSWORD)
+    limit = "group settings shop --set queue.rate.limit:"
+
+    stage.allow("all group:shop")
+    assert "set it for shop.queue.emails" in run(f"{limit}emails=1", code=1).err
+    assert "you may not see the topic sms" in run(f"{limit}sms=1").err
+    run(f"{limit}shop.queue.emails=1")
+
+    stage.allow("all topic:shop.*")
+    assert "did you mean emails?" in run(f"{limit}emials=1", code=2).err
+    for queue in "emails", "push":
+        assert f"queue.rate.limit:shop.queue.{queue} " in run(f"{limit}{queue}=2").out
+
+
+def test_settings_tell_a_queue_or_a_typo_from_a_new_group(mq, run):
+    define(mq, "mail", queue="emails").enqueue()
+    mq.create_topic("orders")
+    for name in "emails", f"{APPLICATION}.queue.emails":
+        assert f"a queue of {APPLICATION}" in run(f"group settings {name} --set queue.rate.limit=1", code=2).err
+    assert f"did you mean {APPLICATION}?" in run(f"group settings {APPLICATION}s").err
+
+    for words in "orders -s queue.rate.limit=1", "emails -s queue.rate.limit=1 --force", "billing", APPLICATION:
+        assert run(f"group settings {words}").err == ""
+
+
+def test_a_schedule_is_set_ahead_of_a_topic_that_resembles_no_other(mq, run):
+    define(mq, "mail", queue="emails").enqueue()
+    assert "did you mean emails?" in run(f"schedule set {APPLICATION}.queue.emials n x --every 1h", code=2).err
+    for topic in f"{APPLICATION}.queue.images", f"{APPLICATION}.queue.emials --force", "orders":
+        run(f"schedule set {topic} n x --every 1h")
+
+
+@pytest.mark.parametrize("action", ["retry", "cancel"])
+def test_a_change_fails_if_only_an_application_that_was_not_named_has_the_task(mq, run, monkeypatch, action):
+    monkeypatch.delenv("LOGMQ_APPLICATION")
+    define(mq, "mail").enqueue()
+    for selection in "mail", "--release v42":
+        assert f"pass --application {APPLICATION}" in run(f"task {action} {selection} --yes", code=1).err
+    run(f"task {action} export --yes")
+    run(f"task {action} mail --yes --application tasks")
+
+    run("task enqueue mail --application tasks")
+    run("task cancel --release v42 --yes")
+    run("task retry mail --yes")
+
+
+def test_a_change_points_out_an_unknown_tree_or_schedule(mq, run):
+    index = define(mq, "index")
+    mq.schedule("calendar:37", index.bind(), every=3600)
+    root = index.using(tree=True).enqueue()
+    assert "has no tree" in run(f"task cancel --tree {uuid4()} --yes", code=1).err
+    run(f"task retry --tree {root.uuid} --yes")
+    assert "did you mean calendar:37?" in run("task cancel --schedule calender:37 --yes").err
+    assert "did you mean" not in run("task cancel --schedule calendar:38 --yes").err
+
+
 def test_a_limit_that_was_stored_under_a_short_name_can_be_reset(mq, run):
     assert "for a queue of tasks, name" in run(f"group settings {APPLICATION} --set queue.rate.limit:emails=1").err
     define(mq, "mail", queue="emails").enqueue()
@@ -106,16 +191,16 @@ def test_workers_announce_the_names_of_their_limits(mq, run):
     define(mq, "shop.push", limit=logmq.Limit("crm", rate=5))
     define(mq, "shop.export", exclusive=True, max_per_key=2)
     with working(mq):
-        for typed, meant in ("crmm", "crm"), ("export", "shop.export"), ("shop.push", "crm"):
+        for typed, meant in ("crmm", "crm"), ("crn", "crm"), ("export", "shop.export"), ("shop.push", "crm"):
             assert f"did you mean {meant}?" in run(f"task limit {typed} --rate 2", code=2).err
             assert f"did you mean {meant}?" in run(f"group settings {APPLICATION} -s limit.rate:{typed}=2", code=2).err
         assert mq.list_limit_overrides() == []
 
         assert run("task limit crm --rate 2").err == run("task limit shop.export --rate 2").err == ""
-        assert "check the name" in run("task limit geocoder --rate 2").err
+        assert "check the name" in run("task limit erp --rate 2").err
         run("task limit crms --rate 2 --force")
         mq.override_limit("crmm", rate=2)
-    assert [one.name for one in mq.list_limit_overrides()] == ["crm", "crmm", "crms", "geocoder", "shop.export"]
+    assert [one.name for one in mq.list_limit_overrides()] == ["crm", "crmm", "crms", "erp", "shop.export"]
 
 
 def test_python_refuses_an_override_for_a_name_that_nothing_can_have(mq):

@@ -14,7 +14,7 @@ from logmq.protocols.http.access.sessions import session_of
 from logmq.protocols.http.context import HttpContext, context_of
 from logmq.protocols.http.handlers.topics import setting_text
 from logmq.protocols.http.requests.bodies import answer_json, json_of
-from logmq.protocols.jobs import require_settings
+from logmq.protocols.jobs import refuse_short_names, require_settings
 from logmq.wire.http.groups import GroupSettingAnswer, GroupSettingsAnswer, GroupSettingsChange
 
 
@@ -29,6 +29,7 @@ async def alter_settings(request: Request) -> Response:
     body, context, group = await json_of(request, _CHANGE), context_of(request), request.path_params["group"]
     changes = {name: None if value is None else setting_text(value) for name, value in body.settings.items()}
     named_by = require_settings(context.broker, session_of(request), group, changes)
+    await refuse_short_names(context.broker, group, changes)
     await context.broker.groups.settings.alter(group, changes, named_by)
     return answer_json(_answer(context, group))
 

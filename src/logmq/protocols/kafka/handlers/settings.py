@@ -16,7 +16,7 @@ from logmq.config.ignored_settings import check_names, parse_overrides
 from logmq.errors import InternalTopic, LogMQError, shown
 from logmq.limits import ADMIN_ITEMS_MAX
 from logmq.model import TopicMetadata
-from logmq.protocols.jobs import require_settings
+from logmq.protocols.jobs import refuse_short_names, require_settings
 from logmq.protocols.kafka import configs
 from logmq.protocols.kafka.configs import TOPIC_CONFIGS, Detail, Resource, Type, value_of
 from logmq.protocols.kafka.context import KafkaContext
@@ -212,6 +212,7 @@ async def _alter_group[R: requests.AlteredResource](
     changes = alteration.of_group(resource, own)
     named_by = require_settings(context.broker, context.session, resource.resource_name, changes)
     settings.check(resource.resource_name, changes)
+    await refuse_short_names(context.broker, resource.resource_name, changes)
     if not validate_only and changes:
         await settings.alter(resource.resource_name, changes, named_by)
 

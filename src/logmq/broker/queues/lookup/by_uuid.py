@@ -122,7 +122,7 @@ class UuidLookup:
                 return id.offset > trace.id.offset
             return not has_ended(served, id)
 
-        found = {}
+        found: dict[str, Trace] = {}
         for served in self._queues:
             unrecorded = await served.uuids.find_unrecorded(earlier, self.damage, partial(is_later, served))
             found |= {uuid: Trace(served, id, uuid, task) for uuid, (id, task) in unrecorded.items()}

@@ -94,6 +94,32 @@ test("the dialogs that delete also count and delete the messages that an open tr
   expect(await broker.call("GET", "/topics/hidden")).toMatchObject({ partitions: [{ log_start_offset: 111 }] });
 });
 
+test("a lower retention and an emptying name a group whose unread messages an open transaction hides", async () => {
+  const timestamp_ms = Date.now() - 3 * 86_400_000;
+  const produce = (count: number) => broker.call("POST", "/topics/aged/records", { records: Array(count).fill({ key: "k", value: "v", timestamp_ms }) });
+  await produce(10);
+  await commit("audit", "aged", 10);
+  const script = join(REPOSITORY, "tests/integration/console/transaction.py");
+  const producer = spawn(PYTHON, [script, String(broker.port), "aged", "billing-3", String(timestamp_ms)], { stdio: ["pipe", "pipe", "inherit"] });
+  onTestFinished(() => void producer.kill());
+  await once(producer.stdout, "data");
+  await produce(100);
+
+  const view = await openConsole({ url: broker.url });
+  const dialog = view.page.getByRole("dialog");
+  await view.goto("#/topics/aged/settings");
+  await view.page.getByRole("listitem").filter({ has: view.page.getByRole("heading", { name: "retention.ms", exact: true }) }).getByRole("button").click();
+  await dialog.getByLabel("Value").fill("1d");
+  await view.page.keyboard.press("Enter");
+  await dialog.getByText("That is").waitFor();
+  expect(await dialog.innerText()).toContain("audit would lose up to 101 messages");
+
+  await dialog.getByRole("button", { name: "Cancel" }).click();
+  await view.page.getByLabel("More actions").click();
+  await view.page.getByText("Delete messages…").click();
+  await dialog.getByText("An open transaction hides some of them, which audit may not have read.").waitFor();
+});
+
 test("a refusal does not look like a group that keeps up, or like a topic that nobody reads", async () => {
   const view = await openConsole({ url: broker.url });
   await view.goto("#/groups/billing");

@@ -1,7 +1,7 @@
 /** The questions before a topic or its messages are deleted. Each names what goes, and whom it concerns. */
 
 import { useState } from "preact/hooks";
-import { deleteTopic, emptyTopic, getGroups } from "../../api/broker";
+import { deleteTopic, emptyTopic, getGroups, hiddenIn } from "../../api/broker";
 import type { GroupRow, Topic } from "../../api/types";
 import { bytes, listed } from "../../logic/format";
 import { isBehind, lagText, messageCount } from "../../logic/lag";
@@ -57,6 +57,9 @@ export function EmptyTopic({ onClose, onEmptied, ...props }: DeleteProps & { onE
         <p class="notice notice-warn">
           Not all of them have been read: {firstOf(behind.map((each) => `${each.group} is ${lagText(each)} behind`))}.
         </p>
+      )}
+      {!!readers?.length && topic.partitions.some((each) => hiddenIn(each) > 0) && (
+        <p class="notice notice-warn">An open transaction hides some of them, which {firstOf(readers.map((each) => each.group))} may not have read.</p>
       )}
     </DeleteDialog>
   );

@@ -1,6 +1,6 @@
 /** What a new retention would delete from a topic at once, and which groups have not read that. */
 
-import { getGroup, getGroups, getRecords, getTopic } from "../../api/broker";
+import { getGroup, getGroups, getRecords, getTopic, hiddenIn } from "../../api/broker";
 import { brokerNow } from "../../api/clock";
 import type { GroupOffset, GroupRow, Partition, Topic } from "../../api/types";
 import { bytes, count, plural } from "../../logic/format";
@@ -45,7 +45,8 @@ export async function forecastRetention(name: string, change: SettingChange, sig
     const unread = unreadCount((await getGroup(group, signal)).offsets, name, cuts);
     return unread === 0 ? [] : [`${group} would lose ${qualifier}${stored.record_count === null ? bytes(unread) : plural(unread, "message")}`];
   };
-  const behind = groups?.filter((each) => each.type !== "share" && isBehind(each));
+  const hidesMessages = topic.partitions.some((each) => hiddenIn(each) > 0); // which no lag includes
+  const behind = groups?.filter((each) => each.type !== "share" && (hidesMessages || isBehind(each)));
   const losses = behind && (await inTurns(behind, lossOf).catch(() => null));
   return { amount: `${qualifier}${part} of ${whole}`, unread: losses?.flat() ?? null };
 }

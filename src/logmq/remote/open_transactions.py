@@ -1,4 +1,4 @@
-"""Waits for the open transactions that would end an export early."""
+"""Finds the open transactions that would end a read early, and waits for them."""
 
 import asyncio
 from collections.abc import Collection
@@ -7,10 +7,23 @@ from logmq.client.errors import ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.records import offset_at
 from logmq.runtime.clock import monotonic
-from logmq.wire.http.open_transactions import TRANSACTION_OPEN, TRANSACTION_WAIT_S, hidden_records_problem
+from logmq.wire.http.open_transactions import (
+    TRANSACTION_OPEN,
+    TRANSACTION_WAIT_S,
+    hidden_records,
+    hidden_records_problem,
+)
 from logmq.wire.http.topics import DESCRIBE_TOPIC, PartitionAnswer
 
 _PAUSE_S = 0.2
+
+
+async def find_hidden(link: HttpLink, topic: str, partitions: Collection[int], until: str | None) -> str | None:
+    """Name a transaction that hides messages of these partitions before `until`, if any does. Raises: ClientError."""
+    found = await link.call(DESCRIBE_TOPIC(topic=topic))
+    held_back = _held_back(found.partitions, partitions)
+    ends = {one.partition: await _end_of(link, topic, one, until) for one in held_back}
+    return hidden_records(found.open_transactions, ends)
 
 
 async def wait_for_stable_ends(
@@ -22,9 +35,7 @@ async def wait_for_stable_ends(
     """
     deadline_s = monotonic() + TRANSACTION_WAIT_S
     found = await link.call(DESCRIBE_TOPIC(topic=topic))
-    held_back = [
-        one for one in found.partitions if one.partition in partitions and one.last_stable_offset < one.log_end_offset
-    ]
+    held_back = _held_back(found.partitions, partitions)
     ends = {one.partition: await _end_of(link, topic, one, until) for one in held_back}
 
     while any(one.last_stable_offset < ends.get(one.partition, 0) for one in found.partitions):
@@ -36,6 +47,11 @@ async def wait_for_stable_ends(
         # The topic may have been created again, and never reach the former ends.
         ends = {one.partition: min(one.log_end_offset, ends.get(one.partition, 0)) for one in found.partitions}
     return {one.partition: one.last_stable_offset for one in found.partitions}
+
+
+def _held_back(partitions: list[PartitionAnswer], wanted: Collection[int]) -> list[PartitionAnswer]:
+    """Those of the wanted partitions whose readers do not see all messages."""
+    return [one for one in partitions if one.partition in wanted and one.last_stable_offset < one.log_end_offset]
 
 
 async def _end_of(link: HttpLink, topic: str, partition: PartitionAnswer, until: str | None) -> int:

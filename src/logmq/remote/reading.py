@@ -25,7 +25,7 @@ from logmq.api.record import Record
 from logmq.client.address import Address
 from logmq.client.connecting import CONNECT_TIMEOUT_S
 from logmq.client.connection import TopicDescription
-from logmq.client.errors import ConnectionLost, ServerError
+from logmq.client.errors import ClientError, ConnectionLost, ServerError
 from logmq.client.http_link import HttpLink
 from logmq.client.records import boundaries_of, offsets_at, record_batches
 from logmq.client.replies import Message
@@ -33,7 +33,7 @@ from logmq.client.requests import Offset
 from logmq.client.streams import MessageStream
 from logmq.errors import LogMQError, OffsetOutOfRange, RetriableError, Unavailable
 from logmq.model import Format
-from logmq.remote.open_transactions import wait_for_stable_ends
+from logmq.remote.open_transactions import find_hidden, wait_for_stable_ends
 from logmq.remote.ports import describe, serves_http
 from logmq.remote.retries import Outage, report
 from logmq.runtime.clock import monotonic
@@ -128,6 +128,16 @@ class MessageSource:
             if decodes:
                 return replace(self, detail=Detail.DECODED)
         return replace(self, detail=Detail.RECORDS) if whole else self
+
+    async def hidden_before(self, end: str | None) -> str | None:
+        """Name an open transaction that hides messages before `end`. None if there is none, or the port cannot tell."""
+        if self.topic.format == Format.PLAIN:
+            return None
+        try:
+            async with HttpLink(self.server) as link:
+                return await find_hidden(link, self.topic.name, self.starts, end)
+        except ClientError:  # values can be read without HTTP
+            return None
 
     async def past_transactions(self, end: str | None) -> MessageSource:
         """A source for an export, once no open transaction hides a message that is there now, before `end`.

@@ -9,11 +9,12 @@ from tests.unit.cli.logmq_command import logmq
 from logmq.testing import Broker
 
 
+@pytest.mark.parametrize("limit", [[], ["--count", "1000"], ["--count", "1", "--grep", "behind"]], ids=len)
 def test_an_export_has_the_messages_behind_a_transaction(
-    logmq_broker: Broker, capfdbinary: pytest.CaptureFixture[bytes]
+    logmq_broker: Broker, capfdbinary: pytest.CaptureFixture[bytes], limit: list[str]
 ) -> None:
-    """With --count or --group, the command prints only what readers see now."""
-    topic, server = "exported-transaction", ["--server", logmq_broker.address]
+    """With --group, or a --count that is reached earlier, the command does not wait. Nor does it without an export."""
+    topic, server = f"exported-transaction-{len(limit)}", ["--server", logmq_broker.address]
     export = ["consume", topic, "--format", "json", *server]
     assert logmq("topic", "create", topic, "--stored-as", "batch", *server) == 0
     logmq_broker.append(topic, "before")
@@ -24,13 +25,29 @@ def test_an_export_has_the_messages_behind_a_transaction(
     assert producer.flush(30) == 0
     logmq_broker.append(topic, "behind")
 
-    for options in (["--count", "3"], ["--group", topic]):
-        assert logmq(*export, *options) == 0
-        assert len(capfdbinary.readouterr().out.splitlines()) == 1
+    capfdbinary.readouterr()
+    plain = ["consume", topic, *server]
+    for command in (
+        [*export, "--count", "1"],
+        [*export, "--group", topic],
+        [*plain, "--count", "1"],
+        [*plain, "--until", "1"],
+    ):
+        assert logmq(*command) == 0
+        printed = capfdbinary.readouterr()
+        assert (len(printed.out.splitlines()), b"warning" in printed.err) == (1, False)
+
+    assert logmq(*plain) == 0
+    printed = capfdbinary.readouterr()
+    assert printed.out == b"before\n"
+    assert f"the output ends early, since an open transaction of '{topic}'" in printed.err.decode()
 
     committing = Timer(0.3, producer.commit_transaction, [30])  # the result is the same if it commits earlier
     committing.start()
-    assert logmq(*export) == 0
+    assert logmq(*export, *limit) == 0
     committing.join()
     producer.close()
-    assert len(capfdbinary.readouterr().out.splitlines()) == 3
+    printed = capfdbinary.readouterr()
+    assert len(printed.out.splitlines()) == (1 if "--grep" in limit else 3)
+    assert b"behind" in printed.out
+    assert b"warning" not in printed.err

@@ -24,6 +24,7 @@ from logmq.client.replies import Message
 from logmq.remote import key_reading
 from logmq.remote.group_position import GroupPosition
 from logmq.remote.reading import Batch, Messages, MessageSource, RawRecord
+from logmq.remote.retries import report
 from logmq.runtime.interrupts import run, run_until_terminated
 
 _EXPORT_FORMATS = ("json", "jsonl", "csv")
@@ -104,7 +105,7 @@ def consume(
     The default format is raw (each value and a newline), or on a terminal text, which escapes control characters. The
     output of --format json can be restored with `logmq produce --format json`. With --format jsonl, the fields of JSON
     values become columns for pandas, Polars and DuckDB. If an open transaction hides messages for more than ten
-    seconds, an export as json, jsonl or csv fails instead of ending early.
+    seconds, an export as json, jsonl or csv fails instead of ending early. Other formats end early, with a warning.
     """
     if follow or group is not None:
         suggest_before_creating()
@@ -135,14 +136,17 @@ def consume(
         source = await MessageSource.open(server, target.topic, target.index, limit, retry_s, follows=follow)
         source = await source.with_detail(whole=rendering.whole, can_omit=rendering.can_omit, decodes=printer.decodes)
         _check_range(source, start, end)
-        if form in _EXPORT_FORMATS and not follow and group is None and count is None:
-            source = await source.past_transactions(end)
+        hidden = None
+        if not follow and group is None:
+            source, hidden = await _around_transactions(source, printer, start, end, is_export=form in _EXPORT_FORMATS)
         source = await source.between(start, end)
         if form == "json" and not follow:
             source = await source.in_key_order()
 
         if group is None:
-            await printer.print_source(source)
+            has_reached_count = await printer.print_source(source)
+            if hidden is not None and not has_reached_count:
+                report(f"logmq: warning: the output ends early, since {hidden}")
         else:
             async with aclosing(GroupPosition(source, group)) as position:
                 source = await position.resume(commits_starts=start != "earliest" and not start.isdigit())
@@ -166,6 +170,21 @@ def _check_range(source: MessageSource, start: str, end: str | None) -> None:
     if len(source.starts) > 1 and (start.isdigit() or (end or "").isdigit()):
         problem = f"each of the {len(source.starts)} partitions has its own offsets"
         raise click.UsageError(f"{problem}: name one, such as {source.topic.name}/0")
+
+
+async def _around_transactions(
+    source: MessageSource, printer: Printer, start: str, end: str | None, *, is_export: bool
+) -> tuple[MessageSource, str | None]:
+    """The source to print, and the open transaction that still hides some of its messages, if there is one.
+
+    An export waits for the hidden messages, unless the others are enough for its count. Raises: ServerError.
+    """
+    hidden = await source.hidden_before(end)
+    if not is_export:
+        return source, hidden
+    if hidden is not None and await printer.would_reach_count(await source.between(start, end)):
+        return source, hidden
+    return await source.past_transactions(end), None
 
 
 async def _print_key(server: Address, target: Target, key: str, printer: Printer, *, is_history: bool) -> None:
@@ -194,16 +213,28 @@ class Printer:
         """Whether the broker should decode the messages."""
         return self.decoding is not None and self.decoding.is_by_broker
 
-    async def print_source(self, source: MessageSource, position: GroupPosition | None = None) -> None:
-        """Print a topic's messages, with a progress bar unless they go to a terminal or have no end."""
+    async def would_reach_count(self, source: MessageSource) -> bool:
+        """Whether there is a `count`, and the source has that many messages to print. This reads those messages."""
+        if self.count is None:
+            return False
+        left = self.count
+        async with aclosing(source.batches()) as batches:
+            while left != 0 and (batch := await anext(batches, None)) is not None:
+                _, received = batch
+                chosen, _ = await self._chosen(received, left)
+                left -= len(chosen)
+        return left == 0
+
+    async def print_source(self, source: MessageSource, position: GroupPosition | None = None) -> bool:
+        """`print` a topic's messages, with a progress bar unless they go to a terminal or have no end."""
         has_bar = not self.follows and not sys.stdout.isatty()
         with ProgressLine(f"from {source.topic.name}", source.length(), enabled=has_bar) as bar:
-            await self.print(source.batches(), position, bar)
+            return await self.print(source.batches(), position, bar)
 
     async def print(
         self, batches: AsyncGenerator[Batch], position: GroupPosition | None = None, bar: ProgressLine | None = None
-    ) -> None:
-        """Print messages as they arrive; `position` then commits how far they were read."""
+    ) -> bool:
+        """Print messages as they arrive; `position` then commits them. Returns whether the `count` was reached."""
         left = self.count
         reached: dict[int, int] = {}
         sys.stdout.buffer.write(self.rendering.head)
@@ -219,6 +250,7 @@ class Printer:
                     bar.advance(last.next_offset - reached.get(partition, received[0].offset), len(received))
                 reached[partition] = last.next_offset
                 left = None if left is None else left - len(printed)
+        return left == 0
 
     async def _next_of(self, batches: AsyncIterator[Batch]) -> Batch | None:
         """The next messages; None at the end. Raises: BrokenPipeError: it follows, and nobody would read them."""

@@ -10,7 +10,7 @@ TRANSACTION_OPEN = "TRANSACTION_OPEN"
 """The code of the error."""
 
 
-def hidden_records_problem(transactions: Iterable[OpenTransactionAnswer], ends: Mapping[int, int]) -> str | None:
+def hidden_records(transactions: Iterable[OpenTransactionAnswer], ends: Mapping[int, int]) -> str | None:
     """Name the first transaction that hides records before `ends`, which are by partition. None if there is none."""
     hiding = next((one for one in transactions if one.first_offset < ends.get(one.partition, 0)), None)
     if hiding is None:
@@ -20,6 +20,16 @@ def hidden_records_problem(transactions: Iterable[OpenTransactionAnswer], ends: 
     owner = producer if hiding.transactional_id is None else f"{hiding.transactional_id!r} ({producer})"
     return (
         f"an open transaction of {owner} hides the messages of {hiding.topic}/{hiding.partition} from offset"
-        f" {hiding.first_offset} on, and has not ended within {TRANSACTION_WAIT_S:g} s, so nothing was done;"
+        f" {hiding.first_offset} on"
+    )
+
+
+def hidden_records_problem(transactions: Iterable[OpenTransactionAnswer], ends: Mapping[int, int]) -> str | None:
+    """The error after a wait in vain for the `hidden_records`. None if there are none."""
+    hidden = hidden_records(transactions, ends)
+    if hidden is None:
+        return None
+    return (
+        f"{hidden}, and has not ended within {TRANSACTION_WAIT_S:g} s, so nothing was done;"
         " try again when the transaction has ended or timed out"
     )

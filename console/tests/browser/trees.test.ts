@@ -82,10 +82,19 @@ test("a retry of many jobs skips the members of a cancelled tree, and says so", 
   await queue.fail(2);
   await broker.call("POST", `/groups/skipping/trees/${root}/cancel`);
   const view = await openConsole({ url: broker.url });
+  const dialog = view.page.getByRole("dialog");
   await view.goto(`${page}&state=failed`);
   await click(view, "Retry matches…");
-  await click(view, "Retry 2 jobs");
-  await view.page.getByText("skipped 2 members of cancelled trees").waitFor();
+  await expect.poll(() => dialog.getByRole("status").innerText()).toBe("This tree was cancelled, so its members cannot be retried.");
+  expect(await button(view, "Retry jobs").isDisabled()).toBe(true);
+  await view.page.keyboard.press("Escape");
+
+  await view.goto("#/tasks/jobs?group=skipping&state=failed&task=unzip");
+  await view.page.getByText("1 found").waitFor();
+  await click(view, "Retry matches…");
+  await dialog.getByText("Members of cancelled trees are skipped.").waitFor();
+  await click(view, "Retry 1 job");
+  await view.page.getByText("skipped 1 member of a cancelled tree").waitFor();
 
   await view.goto(`#/queues/skipping/${queue.topic}/failed`);
   await view.page.getByRole("searchbox").fill("task");

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { useState } from "preact/hooks";
-import { changeJobs, countJobs } from "../../api/application";
+import { changeJobs, countJobs, getTree } from "../../api/application";
 import { getGroup } from "../../api/broker";
 import { isOutcomeUnknown, isPassing } from "../../api/client";
 import { prospectsOf, sampleOfSearch } from "../../api/prospects";
@@ -75,11 +75,14 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
   const kept = useSignal<(Schemas["ChangedJobs"] & { chosen: ListedState[] }) | null>(null);
   const progress = useSignal<Schemas["ChangedJobs"] | null>(null);
   const onProgress = (report: Schemas["ChangedJobs"]) => void (progress.value = report.found == null ? null : report);
+  const isBarred = useSignal(false);
   const { error, reload } = useResource(chosen.join(), async (signal) => {
+    isBarred.value = action === "retry" && (await namesCancelledTree(filter, signal));
+    if (isBarred.peek()) return;
     // A preview outlasts a restart and a login. A new one would cover jobs that nobody has seen.
     if (kept.peek()?.chosen !== chosen) kept.value = { chosen, ...(await countJobs(change, possible, signal, onProgress)) };
   });
-  const counted = kept.value?.chosen === chosen && error.value === null ? kept.value : null;
+  const counted = kept.value?.chosen === chosen && error.value === null && !isBarred.value ? kept.value : null;
   const shown = counted && plural(counted.count, "job");
   const recounted = useChangedAmount(shown);
   const matchesIn = (state: ListedState) => kept.value?.by_state?.[state] ?? 0;
@@ -140,7 +143,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       {recounted.notice}
       <Facts facts={factsOf(filter, failureName ?? filter.failure, filter.state || stateOf(filter))} />
       {filter.search.trim() !== "" && exact && <ExactOffer change={change} total={counted?.count ?? null} {...exact} />}
-      {possible.length > 1 && (
+      {possible.length > 1 && !isBarred.value && (
         <fieldset class="task-states">
           <legend class="unseen">States</legend>
           {OFFERED[action]
@@ -156,7 +159,8 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       {error.value !== null && <Problem error={error.value} onRetry={reload} />}
       {error.value === null && (
         <div role="status" class="effects">
-          {counted === null && (
+          {isBarred.value && <p>This tree was cancelled, so its members cannot be retried.</p>}
+          {counted === null && !isBarred.value && (
             <p class="result">
               <progress aria-label="Count" /> Counting…{found}
             </p>
@@ -164,6 +168,7 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
           {counted !== null && found && <p>Finding the jobs…{found}</p>}
           {counted?.count === 0 && <p>{chosen.length === 0 ? "Choose a state." : `The queues hold no ${listed(chosen, "or")} job that matches.`}</p>}
           {!!counted?.count && <p>{effectOf(action, chosen, matchesIn)}</p>}
+          {!!counted?.count && action === "retry" && filter.tree === "" && <p>Members of cancelled trees are skipped.</p>}
           {!!counted?.count && erasesLetters && <p>{erasedLetters(chosen.includes("failed") ? matchesIn("failed") : 0)}</p>}
           {counted && left && (
             <p>
@@ -177,6 +182,13 @@ export function ChangeJobs({ topic, failureName, action, verb = action === "retr
       )}
     </FormDialog>
   );
+}
+
+/** False also if the tree cannot be described, as for a user who may read only some of its queues. */
+async function namesCancelledTree({ group, tree }: JobFilter, signal: AbortSignal): Promise<boolean> {
+  if (tree === "") return false;
+  const found = await getTree(group, tree, signal).catch(() => null);
+  return found?.state === "cancelling" || found?.state === "cancelled";
 }
 
 function factsOf(filter: JobFilter, failure: string, state: string): [string, string][] {

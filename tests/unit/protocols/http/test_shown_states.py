@@ -78,3 +78,18 @@ async def test_a_preview_is_refused_once_the_group_has_moved(http: HttpStage, ha
     assert await previewed(http) == current
     answer = await http.client.put("/groups/g/offsets", json=current)
     assert [one["offset"] for one in answer.json()["offsets"]] == [0, 0]
+
+    repeated = await http.client.put("/groups/g/offsets", json=current)  # as after a lost answer
+    assert (repeated.status_code, [one["offset"] for one in repeated.json()["offsets"]]) == (200, [0, 0])
+
+
+async def test_a_repeated_reset_does_not_bring_back_the_jobs_that_have_ended_since(http: HttpStage) -> None:
+    await http.post("t", {"records": [{"value": "x"}] * 3})
+    await http.client.put(QUEUE)
+    await http.client.put("/groups/g/offsets", json={"offsets": [{"topic": "t", "partition": 0, "offset": 3}]})
+    reset = await previewed(http)
+    assert (await http.client.put("/groups/g/offsets", json=reset)).is_success
+    assert (await http.client.post(f"{QUEUE}/jobs/cancel", json={"ids": ["0-1"]})).json()["count"] == 1
+
+    assert (await http.client.put("/groups/g/offsets", json=reset)).is_success
+    assert [job["id"] for job in (await http.client.post(f"{QUEUE}/take?count=3")).json()["jobs"]] == ["0-0", "0-2"]

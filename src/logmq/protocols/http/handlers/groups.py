@@ -233,10 +233,11 @@ async def set_offsets(request: Request) -> Response:
         elif not each.skip_copies:
             keeps_copies_in.add(partition)
 
-    if origins:
-        await _check_unmoved(context, name, origins)
+    arrived = await _check_origins(context, name, origins, offsets) if origins else set()
     if context.broker.queue_registry.of_group(name):
-        await _seek(request, name, offsets, keeps_copies_in)
+        # A second seek would bring back the jobs that have ended since the first.
+        remaining = {partition: offset for partition, offset in offsets.items() if partition not in arrived}
+        await _seek(request, name, remaining, keeps_copies_in)
         committed = await _queue_starts(context, name)
     else:
         await context.broker.commit_offsets(name, offsets)
@@ -245,19 +246,30 @@ async def set_offsets(request: Request) -> Response:
     return answer_json(OffsetsAnswer(answers))
 
 
-async def _check_unmoved(context: HttpContext, name: str, origins: Mapping[TopicPartition, int | None]) -> None:
-    """Check that a group has these offsets, and no members that could move it. Raises: PreviewOutdated, LogMQError."""
+async def _check_origins(
+    context: HttpContext, name: str, origins: Mapping[TopicPartition, int | None], targets: Mapping[TopicPartition, int]
+) -> set[TopicPartition]:
+    """Check that a group is at the origin or the target in each partition, and has no members that could move it.
+
+    Returns the partitions that have moved to their targets already, as when a request is repeated.
+    Raises: PreviewOutdated, LogMQError.
+    """
     group = await context.broker.group_admin.report(name)
     _check_idle(group.overview)
     current = await _queue_starts(context, name) if group.overview.type == SHARE else group.offsets
+    arrived = set[TopicPartition]()
     for partition, origin in origins.items():
         offset = current[partition].offset if partition in current else None
-        if offset != origin:
+        if offset == origin:
+            continue
+        if offset != targets[partition]:
             before, now = ["none" if one is None else one for one in (origin, offset)]
             raise PreviewOutdated(
                 f"the preview is outdated: the offset of group {name!r} in {partition} has changed from {before} to"
                 f" {now}, so nothing was reset; preview the reset again"
             )
+        arrived.add(partition)
+    return arrived
 
 
 async def reset_offsets(request: Request) -> Response:

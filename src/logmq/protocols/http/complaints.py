@@ -9,6 +9,8 @@ msgspec's errors offer nothing but their text.
 import re
 from decimal import Decimal
 
+from msgspec import inspect
+
 from logmq.errors import shown
 
 _TYPES = {
@@ -48,3 +50,26 @@ def in_plain_words(complaint: str, field: str) -> str:
     if complaint.startswith("Invalid enum value"):
         return f"{subject} cannot be {complaint.removeprefix('Invalid enum value ')}"
     return f"{subject} is not valid: {complaint}" if field else complaint
+
+
+def with_accepted_values(query: type, name: str, text: str) -> str | None:
+    """Say what a parameter takes instead of `text`, if the parameter has choices or a pattern; else None."""
+    struct = inspect.type_info(query)
+    assert isinstance(struct, inspect.StructType)
+    refusal = f"{shown(name)} cannot be {shown(text)}"
+
+    kinds = [(field.type, "") for field in struct.fields if field.encode_name == name]
+    while kinds:
+        kind, description = kinds.pop()
+        match kind:
+            case inspect.Metadata():
+                kinds.append((kind.type, (kind.extra_json_schema or {}).get("description", description)))
+            case inspect.UnionType():
+                kinds += [(one, description) for one in kind.types]
+            case inspect.LiteralType():
+                return f"{refusal}; use one of {', '.join(map(str, kind.values))}"
+            case inspect.StrType(pattern=str(pattern)) if description and not re.search(pattern, text):
+                return f"{refusal} ({description})"
+            case _:
+                pass
+    return None

@@ -71,4 +71,9 @@ async def test_the_list_has_only_the_trees_whose_queues_a_client_may_all_read(tm
 
         for query in ("after=open.x", "after=x", "limit=0", "limit=201", "state=running"):
             assert (await alice.get(f"/groups/shop/trees?{query}")).status_code == 400
+        for query, detail in {
+            "after=zzz": "'after' cannot be 'zzz' (pagination cursor: the `next` of the previous page)",
+            "state=running": "'state' cannot be 'running'; use one of cancelled, done, failed, open",
+        }.items():
+            assert (await alice.get(f"/groups/shop/trees?{query}")).json()["detail"] == detail
         assert (await root.get("/groups/other/trees")).json() == {"trees": [], "next": None}

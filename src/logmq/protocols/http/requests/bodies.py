@@ -19,6 +19,7 @@ from logmq.limits import (
     TRANSIT_SMALL_SIZE,
 )
 from logmq.protocols.http.access.sessions import session_of
+from logmq.protocols.http.complaints import with_accepted_values
 from logmq.protocols.http.context import context_of
 from logmq.protocols.http.problems import BodyTooLarge, BodyTooSlow, InvalidInput, invalid_input
 from logmq.protocols.http.requests.body_memory import memory_of
@@ -49,6 +50,8 @@ def decoded_query[Q: Query](query: bytes, kind: type[Q]) -> Q:
             problem = InvalidInput(
                 f"there is no parameter {problem.field!r}; this endpoint takes {names}", problem.field
             )
+        elif problem.field in given and (detail := with_accepted_values(kind, problem.field, given[problem.field])):
+            problem = InvalidInput(detail, problem.field)
         raise problem from None
 
 

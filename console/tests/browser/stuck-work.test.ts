@@ -52,6 +52,23 @@ test("the list leads to a stuck tree, which names its root, its failures and its
   expect(await dialog.innerText()).toMatch(/discover "june".*2 failed members will start again/s);
 });
 
+test("the list of trees shows the whole reason, also with a long name of a queue", async () => {
+  const topic = "wordy.queue.mail_for_the_customers_of_the_european_region";
+  const root = crypto.randomUUID();
+  await broker.call("POST", `/topics/${topic}/records`, { records: [member(root, "discover", "june", root), member(root, "app.send_newsletter", "a.csv")] });
+  const { jobs } = await broker.call<{ jobs: { receipt: string }[] }>("POST", `/groups/wordy/queues/${topic}/take?timeout_ms=20000`);
+  await broker.call("POST", `/groups/wordy/queues/${topic}/done`, { receipt: jobs[0]!.receipt });
+  await broker.call("POST", `/groups/wordy/queues/${topic}/pause`);
+  const view = await openConsole({ url: broker.url });
+  await view.goto("#/tasks/trees?group=wordy");
+  const reason = view.rows("Trees").getByText("its queue is paused, and no worker serves its queue");
+  const hiddenHeight = await reason.evaluate((text) => {
+    const [box, row] = [text.getBoundingClientRect(), text.closest("[role=row]")!.getBoundingClientRect()];
+    return box.top + text.scrollHeight - Math.min(box.bottom, row.bottom);
+  });
+  expect(hiddenHeight).toBeLessThan(1);
+});
+
 test("the list of trees has pages, and a choice of states", async () => {
   const queue = queueOf(broker, "many");
   const roots = Array.from({ length: 51 }, () => crypto.randomUUID()).sort();

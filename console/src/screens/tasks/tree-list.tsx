@@ -44,7 +44,7 @@ export function TreeList({ group, state }: { group: string; state: string }) {
         </Empty>
       )}
       {!!page?.trees.length && (
-        <Grid name="trees" label="Trees" columns={columnsOf(linkOf)} rows={page.trees} keyOf={(tree) => tree.root} onOpen={(tree) => go(linkOf(tree))} rowHeight={72} narrowRowHeight={132} />
+        <Grid name="trees" label="Trees" columns={columnsOf(linkOf)} rows={page.trees} keyOf={(tree) => tree.root} onOpen={(tree) => go(linkOf(tree))} rowHeight={88} narrowRowHeight={132} />
       )}
       {(after !== "" || next !== null) && (
         <div class="pager">

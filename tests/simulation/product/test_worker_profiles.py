@@ -390,6 +390,21 @@ async def test_the_reason_of_a_delayed_job_has_its_time_or_its_parent(simulation
 # -- who the workers are -----------------------------------------------------------------------------------------------
 
 
+@on_one_broker
+async def test_a_killed_worker_is_not_called_busy(simulation: Simulation) -> None:
+    app = Application(simulation, ["task"])
+    await app.tasks["task"].enqueue(0, 100)
+    party = simulation.party("killed")
+    party.start(simulation.work(Application(simulation, ["task"]).mq))
+    await asyncio.sleep(PROMPT_S)
+    waiting = await app.tasks["task"].enqueue()
+    assert await reason_of(waiting) == "it is ready, but all workers that can run it are busy"
+
+    simulation.network.kill(party)
+    await asyncio.sleep(PROMPT_S)
+    assert await reason_of(waiting) == "it is ready, but the workers that hold other jobs are busy or have died"
+
+
 @pytest.mark.slow
 @on_either_engine
 async def test_a_busy_worker_serves_all_its_queues_even_after_a_restart(simulation: Simulation) -> None:

@@ -21,9 +21,12 @@ def wait_reason(queue: Queue, job: JobReport) -> str:
     temporary = _own_obstacle(queue, job) or queue.capacity.limit_reached(job.id.partition)
     if temporary:
         return f"it is ready, but {temporary}"
-    if not any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.workers.waiting_now()):
+    if any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.workers.waiting_now()):
+        return "it is ready, and a worker is free for it"
+    if any(_can_run(queue, demand.request.profile, job.id, task) for demand in queue.workers.registered):
         return "it is ready, but all workers that can run it are busy"
-    return "it is ready, and a worker is free for it"
+    # A worker without a stream is known only by its locks, which outlast the worker.
+    return "it is ready, but the workers that hold other jobs are busy or have died"
 
 
 def _why_delayed(queue: Queue, job: JobReport) -> str:

@@ -22,7 +22,7 @@ export function BackupProblem({ backup }: { backup: Backup }) {
   if (backup.error === null) return null;
   const extent = backup.point_ms === null ? "has no known point to restore" : `is at least ${lagOf(backup)} behind`;
   return (
-    <Notice tone="warn">
+    <Notice tone="bad">
       The backup to <span class="mono">{backup.url}</span> is not working, and {extent}: {backup.error}
     </Notice>
   );

@@ -42,7 +42,7 @@ export function Overview() {
   }
   return (
     <Page title="Overview" facts={<BrokerFacts facts={facts} />}>
-      {facts.problems.map((problem) => (
+      {otherProblems(facts).map((problem) => (
         <Notice key={problem} tone="bad">
           This broker has a problem: {problem}
         </Notice>
@@ -57,6 +57,12 @@ export function Overview() {
       </div>
     </Page>
   );
+}
+
+/** The problems without the backup's error, which has a notice of its own that says more. */
+function otherProblems({ problems, backup }: Broker): string[] {
+  const error = backup?.error;
+  return error ? problems.filter((problem) => !problem.endsWith(error)) : problems;
 }
 
 function BrokerFacts({ facts }: { facts: Broker }) {

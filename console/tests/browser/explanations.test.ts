@@ -140,10 +140,11 @@ test("a form says why its button is disabled, and why the broker has refused it"
   }
 });
 
-test("a backup whose folder was deleted is not called up to date", async () => {
+test("a backup whose folder was deleted is not called up to date, and its failure is shown once", async () => {
   await expect.poll(() => broker.call("GET", "/backup")).toMatchObject({ state: "ok", lag_s: 0 });
   rmSync(join(folder, "backup"), { recursive: true });
   await produce("aging", [{ value: "a" }]); // an idle broker looks only once a minute
   const { page } = await open("#/");
   await page.getByText("is not working, and has no known point to restore").waitFor();
+  expect(await page.getByText("is not working").count()).toBe(1);
 });

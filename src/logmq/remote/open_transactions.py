@@ -50,7 +50,7 @@ async def wait_for_stable_ends(
 
 
 def _held_back(partitions: list[PartitionAnswer], wanted: Collection[int]) -> list[PartitionAnswer]:
-    """Those of the wanted partitions whose readers do not see all messages."""
+    """The wanted partitions whose readers do not see all messages."""
     return [one for one in partitions if one.partition in wanted and one.last_stable_offset < one.log_end_offset]
 
 

@@ -24,7 +24,6 @@ from logmq.client.replies import Message
 from logmq.remote import key_reading
 from logmq.remote.group_position import GroupPosition
 from logmq.remote.reading import Batch, Messages, MessageSource, RawRecord
-from logmq.remote.retries import report
 from logmq.runtime.interrupts import run, run_until_terminated
 
 _EXPORT_FORMATS = ("json", "jsonl", "csv")
@@ -146,18 +145,17 @@ def consume(
         if group is None:
             has_reached_count = await printer.print_source(source)
             if hidden is not None and not has_reached_count:
-                report(f"logmq: warning: the output ends early, since {hidden}")
+                click.echo(f"logmq: warning: the output ends early, since {hidden}", err=True)
         else:
             async with aclosing(GroupPosition(source, group)) as position:
                 source = await position.resume(commits_starts=start != "earliest" and not start.isdigit())
                 await printer.print_source(source, position)
 
+    async def follow_key(followed: bytes) -> None:
+        await printer.print(key_reading.follow(server, target.topic, followed, start, retry_s, decodes=printer.decodes))
+
     gc.set_threshold(_GARBAGE_THRESHOLD)
-    if key is None:
-        run_until_terminated(print_topic())
-    else:
-        batches = key_reading.follow(server, target.topic, os.fsencode(key), start, retry_s, decodes=printer.decodes)
-        run_until_terminated(printer.print(batches))
+    run_until_terminated(print_topic() if key is None else follow_key(os.fsencode(key)))
     _exit_if_undecoded(decoding)
 
 

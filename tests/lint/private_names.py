@@ -75,7 +75,10 @@ ALLOWED = {
     "client/connecting.py": ({"_sock"}, "closes a socket whose event loop has been closed"),
     "django/backend.py": ({"_return_value"}, "Django's own backends set a task's result in this way"),
     "embedded/forks.py": ({"_socket"}, "gevent leaves it alone"),
-    "embedded/loop.py": ({"_set_running_loop"}, "under gevent, several event loops take turns on one thread"),
+    "embedded/loop.py": (
+        {"_set_running_loop", "_enter_task", "_leave_task"},
+        "under gevent, several event loops take turns on one thread",
+    ),
     "opentelemetry/instrumentor.py": ({"_instrument", "_uninstrument"}, "every instrumentor has to define these"),
     "protocols/http/connection/connection.py": ({"_should_upgrade"}, "must agree with uvicorn about an upgrade"),
     "sqlalchemy/binds.py": (

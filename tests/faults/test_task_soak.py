@@ -12,7 +12,7 @@ from tests.faults.task_soak import FLAGS, HOUR_S, TaskSoak
 from tests.integration.broker import MIB, BrokerProcess
 from tests.support.waiting import until
 
-from logmq.model import INTERNAL_TOPICS
+from logmq.model import BUNDLES_TOPIC_PREFIX, INTERNAL_TOPICS
 from logmq.storage.local.names import topic_of
 
 SEED = 1729
@@ -36,7 +36,9 @@ def leftovers(broker: BrokerProcess, needed: Counter[str]) -> list[str]:
     files = [name for name in names if kind_of(name) in {"segments", "indexes"}]
     files = [name for name in files if topic_of(name) not in INTERNAL_TOPICS]
     found += [f"{count} files of {topic}" for topic, count in Counter(map(topic_of, files)).items() if count > 2]
-    for name in files:
+
+    # A job that outlasts the retention of two seconds is copied into a bundle, and bundles are kept for an hour.
+    for name in [name for name in files if not topic_of(name).startswith(BUNDLES_TOPIC_PREFIX)]:
         with suppress(FileNotFoundError):  # retention is at work
             if kind_of(name) == "segments" and (broker.data_dir / name).stat().st_size:
                 found.append(f"records in {name}")

@@ -206,8 +206,10 @@ def test_every_command_points_to_the_application(logmq_own_broker, task_command)
     with logmq.Client(logmq_own_broker.address, application="shop") as mq:
         job = mq.task(name="noop")(lambda: None).enqueue()
         hint = "pass --application with its name: shop"
-        for words in ("list", "failures", "workers", "jobs", "retry noop", "cancel noop -y", "cancel noop --dry-run"):
+        for words in ("list", "failures", "workers", "jobs", "cancel noop --dry-run"):
             assert hint in task_command(*words.split())
+        for words in ("retry noop", "cancel noop -y"):
+            assert "pass --application shop" in task_command(*words.split(), code=1)
         assert hint in task_command("jobs", "--queue", "default", code=1)
         for command in ("job", "wait", "retry", "cancel"):
             assert f"has this job; {hint}" in task_command(command, job.uuid, code=1)

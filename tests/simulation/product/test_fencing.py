@@ -29,7 +29,7 @@ async def open_sender(mq, **options):
 async def send(mq, sender, partition: int) -> bool:
     """Returns whether the broker has taken the message."""
     buffer = mq._session().buffer_of(sender, mq.topic("prices")._codec, call)
-    buffer.add([b"1"], b"tea", None, None, None, partition)
+    buffer.add(b"1", b"tea", None, None, partition)
     try:
         await buffer.flush()
     except logmq.SendError as error:

@@ -9,6 +9,7 @@ from typing import Any, ClassVar, final
 
 import msgspec
 
+from logmq.api.kafka.batches import NULL
 from logmq.errors import InvalidGroupName
 from logmq.limits import GROUP_NAME_SIZE_MAX, JOB_DEDUP_ID_SIZE_MAX, JOB_DELAY_MAX_MS, JOB_PRIORITY_MAX
 from logmq.model import check_topic_name
@@ -17,9 +18,8 @@ from logmq.values.arguments import Duration as Duration  # noqa: PLC0414 - the A
 from logmq.values.arguments import check_seconds, checked, payload_bytes
 
 NO_HEADERS = b"\x00"
-_NO_KEY = b"\x01"
-_NO_KEY_OR_VALUE = b"\x01\x01"
-"""The first bytes of a body without a key, and of a body without a key and a value."""
+_NO_KEY_OR_VALUE = NULL + NULL
+"""The first bytes of a body without a key and a value."""
 
 
 class OptionalHeaders(dict[str, str]):
@@ -114,7 +114,7 @@ def _without_headers(body: bytes, headers_size: int) -> bytes:
 
 def _is_plain(body: bytes) -> bool:
     """Whether a message has a value and no key, as those of a plain topic have."""
-    return body.startswith(_NO_KEY) and not body.startswith(_NO_KEY_OR_VALUE)
+    return body.startswith(NULL) and not body.startswith(_NO_KEY_OR_VALUE)
 
 
 def topic_name(name: object) -> str:

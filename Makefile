@@ -173,7 +173,7 @@ $(VENV)/.installed-dev $(VENV)/.installed-extra $(VENV)/.installed-bench: requir
 
 PIP_INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 LOCKED := --constraint requirements-dev.txt
-# The lock does not cover the peers of the benchmarks, and SAQ needs an older redis-py than the locked one.
+# The benchmarks take the latest release of each peer.
 $(VENV)/.installed-bench: LOCKED :=
 
 $(VENV)/.installed: pyproject.toml $(BIN)/python

@@ -51,6 +51,8 @@ TABLES = {
         Source("Celery's `delay()`", "celery", "`delay()` per second, with a worker", _SYNCED_REDIS),
         Source("Celery's backlog", "celery", "tasks per second, from a backlog", _SYNCED_REDIS),
         Source("Celery's backlog, with results", "celery", "the same, with results", _SYNCED_REDIS),
+        Source("Celery's `get()`, in turn", "celery", "`get()` per second, of tasks that have ended", _SYNCED_REDIS),
+        Source("Celery's `state`", "celery", "`state` per second", _SYNCED_REDIS),
     ),
     "events": (
         Source("pipelined sends", "produce", "produce, pipelined", _REDIS),

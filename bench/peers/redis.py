@@ -40,7 +40,7 @@ class RedisServer(ServerProcess):
 
 
 class Redis:
-    """Debian's redis-server."""
+    """The redis-server on the path."""
 
     name = "Redis"
 

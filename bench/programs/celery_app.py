@@ -45,8 +45,7 @@ def measure(count: int) -> dict[str, float]:
     marks = [clock.delay()]
     durations_ms(quiet.delay, count)
     marks.append(clock.delay())
-    for number in range(count):
-        echo.delay(number)
+    results = [echo.delay(number) for number in range(count)]
     marks.append(clock.delay())
     flags = ["-c", "2", "--without-mingle", "-l", "error"]
     command = [sys.executable, "-m", "celery", "-q", "-A", "bench.programs.celery_app", "worker", *flags]
@@ -56,6 +55,8 @@ def measure(count: int) -> dict[str, float]:
                 assert worker.poll() is None, "the worker has exited"
                 time.sleep(0.2)
             first, second, third = [mark.get(10) for mark in marks]
+            gets = durations_ms(lambda number: results[number].get(10), count)
+            states = durations_ms(lambda number: app.AsyncResult(results[number].id).state, count)
             round_trip = durations_ms(lambda number: echo.delay(number).get(10), count // 10)
             live_delay = durations_ms(quiet.delay, count)
         finally:
@@ -64,6 +65,8 @@ def measure(count: int) -> dict[str, float]:
         "`delay()` per second, with a worker": 1000 * count / sum(live_delay),
         "tasks per second, from a backlog": count / (second - first),
         "the same, with results": count / (third - second),
+        "`get()` per second, of tasks that have ended": 1000 * count / sum(gets),
+        "`state` per second": 1000 * count / sum(states),
         "`delay().get()` with an idle worker, ms": median(round_trip),
     }
 

@@ -126,7 +126,8 @@ def test_the_changelog_and_the_list_of_releases_have_the_same_numbers() -> None:
 
 
 def changelog_headings() -> list[str]:
-    return re.findall(r"^## (.*)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    """The headings of the releases, the newest first."""
+    return re.findall(r"^## (\d.*)$", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 
 
 def test_every_dependency_has_its_reason() -> None:

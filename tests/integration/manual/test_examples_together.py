@@ -2,33 +2,17 @@
 
 import re
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from tests.integration.manual.reading import examples
 from tests.unit.cli.example_lines import run_line
 
 from logmq.testing import Broker
 
-ROOT = Path(__file__).parents[3]
 PAGES = [
     f"docs/{name}.md" for name in ("start/tutorial", "start/concepts", "events/sending-and-reading", "reference/cli")
 ]
-_LEFT_OUT = re.compile(r"\b(serve|verify|dump|cluster|worker\.py|kcat|nc|curl|xxd|pip|make|venv|pytest|mkdir|cd)\b")
-"""Installing, commands for a stopped broker or until Ctrl-C, and other programs, which other tests run."""
-
-
-def examples(page: str) -> Iterator[tuple[str, str, str | None]]:
-    """Each example as its kind (a file name, `python` or `sh`), its code, and its output if the page shows it."""
-    pattern = r"(?:\bas\s`([\w/]+\.py)`:\n\n)?^```(python|sh|console)\n(.*?)^```(?:\n\n```text\n(.*?)```)?"
-    for file, language, code, shown in re.findall(pattern, (ROOT / page).read_text(), re.MULTILINE | re.DOTALL):
-        if language == "python":
-            yield file or language, code, shown or None
-            continue
-        steps = re.findall(r"^\$ (.*)\n((?:[^$].*\n)*)", code, re.MULTILINE)
-        for line, printed in steps or [(line, None) for line in code.splitlines()]:
-            if not _LEFT_OUT.search(line):
-                yield "sh", line, printed
 
 
 def run_page(page: str, address: str, capture: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:

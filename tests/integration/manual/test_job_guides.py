@@ -1,18 +1,11 @@
 """The examples of the README and of the guides to jobs and handlers work as a reader would run them."""
 
-import os
 import re
-import signal
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from tests.integration.broker import environment
+from tests.integration.manual.reading import ROOT, examples, follow
 from tests.integration.manual.shells import shell
-from tests.integration.manual.test_examples_together import ROOT, examples
 
 from logmq.testing import Broker
 
@@ -25,30 +18,8 @@ STEPS = {guide: steps for guide in GUIDES if (steps := list(examples(str(guide.r
 WITH_OWN_TESTS = ("testing", "production")
 NAMED = [guide for guide in STEPS if guide.parent.name == "jobs" and guide.stem not in WITH_OWN_TESTS]
 UNNAMED_IN_CI = ("failures", "workers")
-END_OF_STEP = "-- end of step --"
 
 pytestmark = pytest.mark.slow
-
-
-@contextmanager
-def running(command: list[str], cwd: Path, server: str) -> Iterator[subprocess.Popen[str]]:
-    """A program in another of the reader's terminals."""
-    variables = environment({"LOGMQ_SERVER": server})
-    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-    with subprocess.Popen(command, cwd=cwd, env=variables, start_new_session=True, **pipes) as process:
-        try:
-            yield process
-        finally:
-            os.killpg(process.pid, signal.SIGKILL)
-
-
-def output_of(interpreter: subprocess.Popen[str], code: str) -> str:
-    print(repr(code), file=interpreter.stdin, flush=True)
-    lines = []
-    while (line := interpreter.stdout.readline()) != f"{END_OF_STEP}\n":
-        assert line, code
-        lines.append(line)
-    return "".join(lines)
 
 
 def without_a_name(text: str) -> str:
@@ -59,7 +30,8 @@ def without_a_name(text: str) -> str:
 
 @pytest.mark.parametrize("guide", [one for one in STEPS if one.stem not in WITH_OWN_TESTS], ids=lambda path: path.stem)
 def test_the_examples_of_a_guide_work(guide: Path, tmp_path: Path) -> None:
-    follow(STEPS[guide], tmp_path)
+    with Broker() as broker:
+        follow(STEPS[guide], tmp_path, broker.address)
 
 
 @pytest.mark.parametrize(
@@ -69,27 +41,8 @@ def test_the_examples_of_a_guide_work(guide: Path, tmp_path: Path) -> None:
 def test_they_also_work_without_an_application_name(guide: Path, tmp_path: Path) -> None:
     assert 'logmq.Client(application="shop")' in guide.read_text()
     steps = [(kind, without_a_name(code), shown and without_a_name(shown)) for kind, code, shown in STEPS[guide]]
-    follow(steps, tmp_path)
-
-
-def follow(steps: list[tuple[str, str, str | None]], tmp_path: Path) -> None:
-    """One interpreter runs the Python examples. A worker without a timeout keeps running beside the later steps."""
-    program = f"import sys\nfor step in sys.stdin: exec(eval(step)); print({END_OF_STEP!r}, flush=True)"
-    with Broker() as server, ExitStack() as terminals:
-        interpreter = terminals.enter_context(running([sys.executable, "-c", program], tmp_path, server.address))
-        for kind, code, shown in steps:
-            if kind == "python":
-                assert output_of(interpreter, code) == (shown or ""), code
-            elif kind != "sh":
-                (tmp_path / kind).parent.mkdir(exist_ok=True)
-                (tmp_path / kind).write_text(code)
-            elif code.startswith("logmq worker") and "--timeout" not in code:
-                command = [sys.executable, "-m", *code.removesuffix("&").split()]
-                terminals.enter_context(running(command, tmp_path, server.address))
-            else:
-                line = code.replace("localhost:8080", server.address)
-                printed = shell(f"exec 2>&1; {line}", tmp_path, {"LOGMQ_SERVER": server.address})
-                assert shown is None or printed == shown, code
+    with Broker() as broker:
+        follow(steps, tmp_path, broker.address)
 
 
 def test_the_tests_of_the_guide_to_testing_pass(tmp_path: Path) -> None:

@@ -21,7 +21,14 @@ from logmq.config.payload_encoding import PayloadEncoding
 from logmq.payloads import plain
 from logmq.payloads.avro import AvroSchema
 from logmq.payloads.budget import DecodingBudget, UndecodablePayload
-from logmq.payloads.framing import SINGLE_OBJECT_HEADER_SIZE, Framed, fingerprint_in, framed, message_indexes
+from logmq.payloads.framing import (
+    SINGLE_OBJECT_HEADER_SIZE,
+    Framed,
+    begins_with_unlikely_id,
+    fingerprint_in,
+    framed,
+    message_indexes,
+)
 from logmq.payloads.schemas import Schema, SchemaFailure
 from logmq.records.records import BatchRecord, varint
 
@@ -138,6 +145,9 @@ def _by_schema(field: Payload, schema: Schema, budget: DecodingBudget) -> Decode
             raise UndecodablePayload(f"it was not written by {place}, but by an Avro schema with the {key}")
         data, place = data[SINGLE_OBJECT_HEADER_SIZE:], str(key)
     elif field.framed is not None:  # a serializer may have written the number of the schema before it
+        if begins_with_unlikely_id(data):  # bare Avro may begin with a zero byte too, and both readings may fit
+            with suppress(UndecodablePayload):
+                return _decoded(data, schema, place, budget)
         with suppress(UndecodablePayload):
             body = field.framed.data
             body = message_indexes(body)[1] if schema.encoding == "protobuf" else _as_avro(body, schema)

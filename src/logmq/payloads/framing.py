@@ -51,6 +51,11 @@ def _after_id(data: bytes) -> Framed | None:
     return Framed(f"ids/{number}", data[_ID_SIZE:]) if number > 0 else None
 
 
+def begins_with_unlikely_id(field: bytes) -> bool:
+    """Whether the schema id in a key or value would be above 16 million. Registries count up from small ids."""
+    return len(field) >= _ID_SIZE and field[0] == 0 and field[1] != 0
+
+
 def fingerprint_in(field: bytes) -> bytes | None:
     """The fingerprint of the schema, if the key or value is in Avro's single-object encoding."""
     if len(field) < SINGLE_OBJECT_HEADER_SIZE or not field.startswith(_SINGLE_OBJECT):

@@ -442,6 +442,28 @@ async def test_plain_avro_is_not_mistaken_for_single_object_encoding(tmp_path: P
     assert found.value == {"id": -98, "x": 0}
 
 
+async def test_plain_avro_is_not_mistaken_for_a_value_with_a_schema_id(tmp_path: Path) -> None:
+    """The number 0 is written as a zero byte, and the end of this array is a valid record too."""
+    fields = [*ORDER["fields"], {"name": "sizes", "type": {"type": "array", "items": "long"}}]
+    schema = {**ORDER, "fields": fields}
+    (tmp_path / "order.avsc").write_text(json.dumps(schema))
+    decoder = decoder_for(schema_dir=tmp_path)
+    value = {"id": 0, "sizes": [7, 8, 9, 10]}
+    written = io.BytesIO()
+    fastavro.schemaless_writer(written, schema, value)
+
+    for data in (written.getvalue(), framed(7, written.getvalue()), framed(2**31 - 1, written.getvalue())):
+        assert (await decode(decoder, data, "avro:order.avsc")).value == value
+
+
+async def test_a_value_with_a_schema_id_is_not_mistaken_for_plain_avro(tmp_path: Path) -> None:
+    """The id would be read as four zeros and the length of a text."""
+    fields = [*[{"name": name, "type": "long"} for name in "abcd"], {"name": "text", "type": "string"}]
+    (tmp_path / "order.avsc").write_text(json.dumps({**ORDER, "fields": fields}))
+    found = await decode(decoder_for(schema_dir=tmp_path), framed(12, b"\2\4\6\10\2x"), "avro:order.avsc")
+    assert found.value == {"a": 1, "b": 2, "c": 3, "d": 4, "text": "x"}
+
+
 async def test_a_type_name_cannot_lead_out_of_the_schema_directory(tmp_path: Path) -> None:
     """A name that is a path is refused, whether or not there is such a file."""
     (inside := tmp_path / "schemas").mkdir()

@@ -1,6 +1,6 @@
-"""Encodes a chunk of a list in columns: each step is taken for all values before the next step begins.
+"""Encodes a chunk of a list in columns: the values are written, then checked, and then framed.
 
-Most steps then need no Python code for each value. A step that refuses a value cuts the chunk before that value, and
+The last two steps need no Python code for each value. A step that refuses a value cuts the chunk before that value, and
 the later steps go on with what is left. So the error in the end is that of the first wrong value, as if the values had
 been encoded one by one.
 """
@@ -23,21 +23,26 @@ _DECODED_COUNT = 64
 class Chunk:
     """The encoded `keys` and `values` of the messages before the first wrong one. A tombstone's value is None."""
 
-    def __init__(self, conversions: Conversions, values: Sequence[Any], key: Any) -> None:
-        """`key` is that of `send_many`. A key function is called before its value is encoded, as it may change that."""
-        self._given = list(values)
+    def __init__(
+        self, conversions: Conversions, values: Sequence[Any], key: Any, *, size_max: int, fixed_size: int
+    ) -> None:
+        """Take values from the front, up to and including the one with which they have more than `size_max` bytes.
+
+        `key` is that of `send_many`. Each message counts with `fixed_size` beside its key and its value.
+        """
+        self.keys: list[bytes | None] = []
+        self.values: list[Any] = []
+        self.size = 0
+        """The memory that the messages have taken."""
+        self._given = values
         self._error: Exception | None = None
 
-        keys = self._keys_from(key) if callable(key) else [key_bytes(key)] * len(values)
-        if set(map(type, self._given)) == {conversions.exact_type}:
-            encoded = self._map(conversions.write, self._given)
+        if set(map(type, values)) == {conversions.exact_type}:
+            self._write(conversions.write, key, size_max, fixed_size)
             if conversions.checks is not None:
-                self._check(conversions.checks, conversions.read, encoded)
+                self._check(conversions.checks, conversions.read)
         else:  # there are tombstones, or values that may need converting
-            encoded = self._map(lambda value: None if value is None else conversions.encode(value), self._given)
-
-        self.keys = keys[: len(self._given)]
-        self.values: list[bytes | None] = encoded[: len(self._given)]
+            self._write(conversions.encode, key, size_max, fixed_size)
 
     def raise_refusal(self) -> None:
         """Raise the error of the first wrong value or key, if there is one."""
@@ -47,27 +52,43 @@ class Chunk:
             finally:
                 self._error = None  # its traceback leads back here, and that cycle would keep the caller's frames
 
-    def _keys_from(self, key_of: Callable[[Any], Any]) -> list[bytes | None]:
-        keys: list[bytes | None] = []
+    def _write(self, write: Callable[[Any], bytes], key: Any, size_max: int, fixed_size: int) -> None:
+        """Fill the columns. A key function is called before its value is written, as it may change that value."""
+        key_of = key if callable(key) else None
+        raw_key = key_bytes(key) if key_of is None else None
+        keys = self.keys
+        values = self.values
+        size = 0
         try:
             for value in self._given:
-                key = key_of(value)
-                keys.append(key.encode() if type(key) is str and key.isascii() else key_bytes(key))  # spares a call
-        except Exception as error:
-            self._cut(len(keys), error)
-        return keys
+                if key_of is not None:
+                    key = key_of(value)
+                    raw_key = key.encode() if type(key) is str and key.isascii() else key_bytes(key)  # spares a call
+                try:
+                    encoded = None if value is None else write(value)
+                except RecursionError:
+                    raise TypeError(TOO_DEEP) from None
+                keys.append(raw_key)
+                values.append(encoded)
 
-    def _check(self, checks: ValueChecks, read: Callable[[bytes], Any], encoded: list[bytes]) -> None:
+                size += len(raw_key or b"") + len(encoded or b"") + fixed_size
+                if size > size_max:
+                    break
+        except Exception as error:
+            self._error = error
+        self.size = size
+
+    def _check(self, checks: ValueChecks, read: Callable[[bytes], Any]) -> None:
         """The column form of `checks.refuse_loss`."""
         start = 0
-        while start < len(self._given):
-            part = encoded[start : start + _DECODED_COUNT]
+        while start < len(self.values):
+            part = self.values[start : start + _DECODED_COUNT]
             decoded = self._map(read, part, start=start)
             if len(decoded) < len(part) and isinstance(self._error, ValueError):
                 self._error = checks.unreadable(self._error)
 
             end = start + len(decoded)
-            given = self._given[start:end]
+            given = list(self._given[start:end])
             try:
                 are_equal = checks.are_equal(given, decoded)
             except Exception as error:  # if a value has caused the error, the closer look finds that value
@@ -92,7 +113,8 @@ class Chunk:
         return results
 
     def _cut(self, count: int, error: Exception) -> None:
-        del self._given[count:]
+        del self.keys[count:]
+        del self.values[count:]
         self._error = error
 
 

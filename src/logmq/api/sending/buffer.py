@@ -24,8 +24,6 @@ _TICK_S = 0.0005
 """Messages within this time share one reading of the date, which costs a tenth as much as a whole message."""
 _UNANSWERED_SIZE_MAX = 3 * MIB
 _CHUNK_COUNT_MAX = 1000
-_FIRST_ESTIMATE_SIZE = 16 * KIB
-"""The size of a list's messages is known only once they are encoded, so the first chunk assumes that they are large."""
 _OVERHEAD_SIZE = 150
 """The memory that a message takes beside its bytes."""
 
@@ -63,8 +61,6 @@ class SendBuffer:
         self._added: list[Outgoing] = []
         self._yielded: Yielded | None = None
         self._chunk_left = _CHUNK_SIZE
-        self._estimated_size = _FIRST_ESTIMATE_SIZE
-        """The memory that the next messages of a list are expected to take, each."""
         self._is_lingering = False
         self._chunk_start = self._unanswered_count = 0
         self._flushes: set[_Flush] = set()
@@ -129,17 +125,19 @@ class SendBuffer:
         """
         if self.error is not None:
             raise self.error
-        count = min(_CHUNK_COUNT_MAX, max(0, self._chunk_left) // self._estimated_size + 1)
         self._tick(SYSTEM_CLOCK.monotonic())
-        chunk = Chunk(self._codec.conversions, values[start : start + count], key)
+        chunk = Chunk(
+            self._codec.conversions,
+            values[start : start + _CHUNK_COUNT_MAX],
+            key,
+            size_max=self._chunk_left,
+            fixed_size=len(envelope.headers) + _OVERHEAD_SIZE,
+        )
 
         must_wait = False
         if bodies := bodies_of(chunk.keys, chunk.values, envelope.headers):
             self._added.append(envelope.run(self, chunk.keys, bodies, self._time_ms))
-            size = sum(map(len, bodies)) + len(bodies) * _OVERHEAD_SIZE
-            # The estimate falls slowly, since a few small values may lie among large ones.
-            self._estimated_size = max(size // len(bodies), self._estimated_size // 2)
-            self._chunk_left -= size
+            self._chunk_left -= chunk.size
             must_wait = self._announce()
         chunk.raise_refusal()
         return start + len(bodies), must_wait

@@ -193,11 +193,11 @@ LARGE = "x" * 500_000
 
 @pytest.mark.parametrize(
     "values",
-    [[LARGE] * 50, ["x"] * 2000 + ["x" * 3000] * 1000 + ["x" * 30_000] * 100 + [LARGE] * 50, [LARGE, "x"] * 50],
-    ids=["large", "growing", "mixed"],
+    [[LARGE] * 50, ["x"] * 3000 + [LARGE] * 40, ["x", None] * 1500 + [LARGE] * 40, [LARGE, "x"] * 50],
+    ids=["large", "behind small ones", "behind tombstones", "mixed"],
 )
 def test_large_values_are_not_encoded_all_at_once(mq, logmq_topic, values):
-    """The key function sees how far the call is ahead of the broker. A chunk shows the size of the next values."""
+    """The key function sees how far the call is ahead of the broker."""
     topic = mq.topic(logmq_topic, str)
     ahead = []
     numbers = count()
@@ -210,6 +210,32 @@ def test_large_values_are_not_encoded_all_at_once(mq, logmq_topic, values):
 
     topic.send_many(values, key=note_lead)
     assert max(ahead) < 15
+
+
+@pytest.mark.parametrize("large_part", ["key", "headers"])
+def test_large_keys_and_headers_are_not_encoded_all_at_once(mq, logmq_topic, large_part):
+    mq.create_topic(name := f"{logmq_topic}-1", 1)
+    ahead = []
+
+    def note_lead(value: str) -> str:
+        ahead.append(int(value) - mq.describe_topic(name).partitions[0].end_offset)
+        return LARGE if large_part == "key" else "k"
+
+    headers = {"note": LARGE} if large_part == "headers" else None
+    mq.topic(name, str).send_many(list(map(str, range(30))), key=note_lead, headers=headers)
+    assert max(ahead) < 15
+
+
+def test_a_key_function_may_change_a_value_that_is_in_the_list_several_times(mq, logmq_topic):
+    numbers = count()
+
+    def stamp(value: dict) -> str:
+        value["id"] = next(numbers)
+        return str(value["id"])
+
+    topic = mq.topic(logmq_topic, dict)
+    topic.send_many([{}] * 30, key=stamp)
+    assert [(one.key, one.value) for one in topic.read()] == [(str(number), {"id": number}) for number in range(30)]
 
 
 def test_a_key_function_may_change_its_value_and_reuse_its_key(mq, logmq_topic):

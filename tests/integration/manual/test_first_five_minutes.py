@@ -91,7 +91,7 @@ def test_the_readmes_first_screen() -> None:
     assert "pip install .\n" in install
     assert [typed(line) for line in in_a_checkout.splitlines()] == ["make serve", "make test"]
     assert README.index("```python") < README.index(in_a_checkout)
-    assert README[: README.index("```python")].count("\n") < 40
+    assert len(README[: README.index("make test")].split()) < 250
 
 
 def test_the_readmes_conversation_with_nc_happens(tmp_path: Path) -> None:

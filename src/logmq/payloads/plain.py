@@ -2,6 +2,7 @@
 
 import re
 import struct
+from collections.abc import Callable
 from datetime import datetime
 from typing import Any
 
@@ -27,23 +28,26 @@ def binary(data: bytes) -> dict[str, bytes]:
 
 
 def json(data: bytes, budget: DecodingBudget) -> Any:
-    """The JSON on one line, with numbers that JavaScript would round as strings. Raises: UndecodablePayload."""
+    """The JSON on one line, with integers that JavaScript would round as strings. Raises: UndecodablePayload."""
     if is_deeper_than(data, DECODED_DEPTH_MAX):
         raise UndecodablePayload(f"it is JSON that is nested more than {DECODED_DEPTH_MAX} levels deep")
     try:
         data.decode()
         if _LONG_NUMBER in data.translate(_DIGITS_AS_ZEROS):
-            return readable(parsed_json(data, budget), budget)
+            return readable(parsed_json(data, budget, float_hook=msgspec.Raw), budget)
         budget.spend(len(data))
         return msgspec.Raw(msgspec.json.format(data, indent=-1))
     except (UnicodeDecodeError, msgspec.DecodeError) as error:
         raise UndecodablePayload(f"it is not JSON: {error}") from None
 
 
-def parsed_json(data: bytes, budget: DecodingBudget) -> Any:
-    """Parse JSON if it fits the budget. Raises: UndecodablePayload, and the parser's errors."""
+def parsed_json(data: bytes, budget: DecodingBudget, float_hook: Callable[[str], Any] | None = None) -> Any:
+    """Parse JSON if it fits the budget. Raises: UndecodablePayload, and the parser's errors.
+
+    `float_hook` gets the text of each number that has a fraction or an exponent.
+    """
     budget.require(VALUE_SIZE * (data.count(b"{") + data.count(b"[")))
-    return msgspec.json.decode(data)
+    return msgspec.json.Decoder(float_hook=float_hook).decode(data)
 
 
 def text(data: bytes, budget: DecodingBudget) -> str:
@@ -95,7 +99,7 @@ def float_number(data: bytes, budget: DecodingBudget) -> float | str:
 def readable(value: Any, budget: DecodingBudget) -> Any:
     """Convert parsed JSON or MessagePack to values that JSON can hold. Raises: UndecodablePayload."""
     budget.spend(VALUE_SIZE)
-    if isinstance(value, str):
+    if isinstance(value, (str, msgspec.Raw)):
         budget.spend(len(value))
     elif isinstance(value, (bytes, msgspec.msgpack.Ext)):
         return _bytes(value, budget)

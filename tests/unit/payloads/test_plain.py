@@ -17,6 +17,8 @@ from logmq.payloads.budget import DecodingBudget, UndecodablePayload
         (b'{"b": 1, "a": 0.10}', b'{"b":1,"a":0.10}'),
         (b"[1,\n 2]", b"[1,2]"),
         (b'{"id": 9007199254740993, "n": 5}', b'{"id":"9007199254740993","n":5}'),
+        (b"[0.12345678901234567890123, 9007199254740993.0]", b"[0.12345678901234567890123,9007199254740993.0]"),
+        (b"[9007199254740993, 0.10, 1e-999, 1e999]", b'["9007199254740993",0.10,1e-999,1e999]'),
     ],
 )
 def test_json_is_compacted_but_otherwise_unchanged(written: bytes, shown: bytes) -> None:

@@ -1,9 +1,9 @@
 """The rows of the outbox table, and the statements of their relay."""
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager, closing, nullcontext
 from functools import partial
-from itertools import takewhile
+from itertools import batched, chain, takewhile
 from typing import Any
 
 from django.apps import apps
@@ -26,6 +26,8 @@ from logmq.wire.job_records import as_uuid
 
 _APP = "logmq.django.outbox"
 _POSTPONED = ("id", "result_id", "topic", "claimed_until_ms", "retry_ms")
+_INSERTED = ("backend", "result_id", "topic", "message", "try_count", "claimed_until_ms", "retry_ms")
+_PLACES = ("%s",) * len(_INSERTED)
 _INSERT_COUNT_MAX = 100
 """MySQL limits the size of a statement."""
 
@@ -46,23 +48,34 @@ class OutboxRows:
         self._database = database
         self._model = apps.get_model("logmq_outbox", "OutboxJob")
 
-    def add(self, new_rows: Sequence[NewRow]) -> None:
+    def add(self, rows: Sequence[NewRow]) -> None:
         """Insert rows in this thread's transaction, if it has one. Their uuids have no hyphens."""
-        rows = [
-            self._model(backend=self._owner, result_id=one.uuid, topic=one.topic, message=one.message)
-            for one in new_rows
-        ]
         loan = lending.loan_of(self._database)
         if loan is None or loan.connections.get(self._database) is connections[self._database]:
             self._insert(rows)
         else:  # a job in a test has a connection of its own, on which SQLite could not write
             transaction.on_commit(partial(self._insert, rows), self._database)
 
-    def _insert(self, rows: list[Any]) -> None:
+    def _insert(self, rows: Sequence[NewRow]) -> None:
+        """Insert all the rows or none."""
+        batches = list(batched(rows, _INSERT_COUNT_MAX, strict=False))
         with borrowed(self._database):
-            self._model.objects.using(self._database).bulk_create(rows, batch_size=_INSERT_COUNT_MAX)
+            with transaction.atomic(self._database, savepoint=False) if len(batches) > 1 else nullcontext():
+                for batch in batches:
+                    self._insert_batch(batch)
             if django.is_testing():
                 lending.writers[self._database] = connections[self._database]
+
+    def _insert_batch(self, rows: Sequence[NewRow]) -> None:
+        """This is SQL, because `bulk_create` takes several times as long to build a statement as SQLite to run it."""
+        connection = connections[self._database]
+        meta = self._model._meta
+        table = connection.ops.quote_name(meta.db_table)
+        columns = ", ".join(map(connection.ops.quote_name, _INSERTED))
+        places = connection.ops.bulk_insert_sql(list(map(meta.get_field, _INSERTED)), [_PLACES] * len(rows))
+        values = [(self._owner, one.uuid, one.topic, connection.Database.Binary(one.message), 0, 0, 0) for one in rows]
+        with connection.cursor() as cursor:
+            cursor.execute(f"INSERT INTO {table} ({columns}) {places}", list(chain.from_iterable(values)))
 
     def find(self, id: str) -> Unrelayed | None:
         """The job with this id, as this thread sees it."""

@@ -8,14 +8,17 @@ from contextlib import closing, suppress
 from unittest import mock, skipIf, skipUnless
 
 from django.core.management import CommandError, call_command
-from django.db import connection, connections, transaction
+from django.db import IntegrityError, connection, connections, transaction
+from django.db.models.signals import post_init
 from django.tasks import default_task_backend
 from django.test import TestCase, TransactionTestCase
 from orders import count_down, ship, shipped
 
 import logmq.testing
+from logmq.api.task_queue.outboxes import NewRow
 from logmq.api.worker.databases.django import JobThreads
 from logmq.django.outbox.models import OutboxJob
+from logmq.django.outbox.table import OutboxRows
 
 IS_SQLITE = connection.vendor == "sqlite"
 IS_IN_MEMORY = IS_SQLITE and not connection.settings_dict["TEST"]["NAME"]
@@ -28,6 +31,10 @@ def work(*arguments):
 
 def relay_batch():
     return default_task_backend._outbox.relay().relay_batch()
+
+
+def new_rows(count):
+    return [NewRow(f"{number:032x}", "orders", bytes([0, 39, 37, 92, 255, number])) for number in range(count)]
 
 
 class WithBroker:
@@ -65,6 +72,35 @@ class RolledBack(WithBroker, TestCase):
 
 
 class Committed(WithBroker, TransactionTestCase):
+    def test_a_job_costs_one_query_and_no_model_instance(self):
+        instances = []
+
+        def note_instance(instance, **_):
+            instances.append(instance)
+
+        post_init.connect(note_instance, OutboxJob)
+        self.addCleanup(post_init.disconnect, note_instance, OutboxJob)
+        with self.assertNumQueries(1):
+            ship.enqueue(1)
+        self.assertEqual(instances, [])
+
+    def test_many_rows_cost_a_query_for_each_hundred_and_get_the_defaults_of_the_model(self):
+        rows = new_rows(250)
+        with transaction.atomic(), self.assertNumQueries(3):
+            OutboxRows("@shop", "default").add(rows)
+
+        stored = list(OutboxJob.objects.order_by("id"))
+        self.assertEqual([(one.result_id, one.topic, bytes(one.message)) for one in stored], rows)
+        for field in OutboxJob._meta.fields:
+            if field.has_default() or field.null:
+                self.assertEqual({getattr(one, field.name) for one in stored}, {field.get_default()})
+
+    def test_outside_a_transaction_many_rows_are_inserted_all_or_none(self):
+        rows = new_rows(150)
+        with self.assertRaises(IntegrityError):
+            OutboxRows("@shop", "default").add([*rows, rows[0]])
+        self.assertFalse(OutboxJob.objects.exists())
+
     def test_a_queue_that_has_left_the_settings_is_drained_and_loses_its_schedules(self):
         self.configure(["default", "old"])
         ship.using(queue_name="old").enqueue(1)

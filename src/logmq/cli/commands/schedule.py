@@ -5,7 +5,7 @@ import os
 import click
 
 from logmq.cli.app import CommandGroup
-from logmq.cli.jobs.prospects import JobRef, groups_working_on, prospect_of, summed_up
+from logmq.cli.jobs.prospects import JobRef, groups_working_on, prospects_of, summed_up
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
     OutputFormat,
@@ -135,8 +135,7 @@ def run(topic: str, name: str, server: Address) -> None:
     id = f"{placed.partition}-{placed.offset}"
     click.echo(f"sent the message of schedule {name} of {topic}, as job {id}", err=True)
     for group in groups_working_on(server, topic):
-        prospect = prospect_of(server, group, JobRef(topic, id))
-        for line in summed_up([] if prospect is None else [prospect]):
+        for line in summed_up(prospects_of(server, group, [JobRef(topic, id)])):
             click.echo(visible_line(f"in group {group}, {line}"), err=True)
 
 

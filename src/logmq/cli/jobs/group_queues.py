@@ -13,7 +13,7 @@ from msgspec import Raw
 from msgspec.structs import asdict, replace
 
 from logmq.cli.exits import ExitCode
-from logmq.cli.jobs.prospects import SAMPLE_SIZE, JobRef, prospect_of, sample_of_queue, summed_up
+from logmq.cli.jobs.prospects import SAMPLE_SIZE, JobRef, prospects_of, sample_of_queue, summed_up
 from logmq.cli.options.broker import server_option, topic_argument
 from logmq.cli.options.parameters import (
     CountParameter,
@@ -477,7 +477,7 @@ def report_retry(server: Address, group: str, count: int, sample: Sequence[JobRe
         click.echo(f"{counted_jobs(count)} retried; {skipped_warning(skipped_count)}", err=True)
         return
 
-    prospects = [found for job in sample if count and (found := prospect_of(server, group, job))]
+    prospects = prospects_of(server, group, sample) if count else []
     are_ready = all(one.is_ready for one in prospects)
     click.echo(f"{counted_jobs(count)} {'made ready' if are_ready else 'retried'}", err=True)
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from logmq.cli.jobs.merged_jobs import last_original
 from logmq.client.address import Address
+from logmq.client.http_link import HttpLink
 from logmq.errors import LogMQError
 from logmq.remote.calls import call
 from logmq.wire.http import tasks as calls
@@ -86,26 +87,31 @@ def groups_working_on(server: Address, topic: str) -> list[str]:
 # -- looking at them afterwards ----------------------------------------------------------------------------------------
 
 
-def prospect_of(server: Address, group: str, job: JobRef) -> Prospect | None:
-    """Look a job up, and find out what happens to it next. None if the job cannot be looked up."""
-    try:
-        found = call(server, DESCRIBE_JOB(group=group, topic=job.topic, job=job.id))
-    except LogMQError:
-        return None
-    return prospect_after(server, group, job.topic, found)
+def prospects_of(server: Address, group: str, jobs: Sequence[JobRef]) -> list[Prospect]:
+    """Look jobs up on one connection, and find out what happens to them next. Leaves out those that are not found."""
+
+    async def look_up(link: HttpLink) -> list[Prospect]:
+        prospects = []
+        for job in jobs:
+            with suppress(LogMQError):
+                found = await link.call(DESCRIBE_JOB(group=group, topic=job.topic, job=job.id))
+                prospects.append(await prospect_after(link, group, job.topic, found))
+        return prospects
+
+    return call(server, look_up)
 
 
-def prospect_after(server: Address, group: str, topic: str, found: JobAnswer) -> Prospect:
+async def prospect_after(link: HttpLink, group: str, topic: str, found: JobAnswer) -> Prospect:
     """What happens next to a job that was just looked up in the queue for `topic`."""
     job = found
     with suppress(LogMQError):
-        topic, job = last_original(server, group, topic, found)
+        topic, job = await last_original(link, group, topic, found)
 
     name = found.uuid or found.id
     merged_into = None if job is found else job.uuid or job.id
     if job.state in {"delayed", "waiting"}:
         reason = job.wait_reason or ("it is delayed" if job.waits_for is None else f"it waits for {job.waits_for}")
-        reasons = [reason, *_obstacles_of_queue(server, group, topic)]
+        reasons = [reason, *await _obstacles_of_queue(link, group, topic)]
         return Prospect(name, merged_into, f"has not started: {'; also, '.join(reasons)}", is_ready=False)
     if job.wait_reason:
         return Prospect(name, merged_into, f"has not started: {job.wait_reason}", is_ready=True)
@@ -117,10 +123,10 @@ def prospect_after(server: Address, group: str, topic: str, found: JobAnswer) ->
     return Prospect(name, merged_into, "", is_ready=True)
 
 
-def _obstacles_of_queue(server: Address, group: str, topic: str) -> list[str]:
+async def _obstacles_of_queue(link: HttpLink, group: str, topic: str) -> list[str]:
     """What would hold a job back once it is ready. The broker names these reasons only for a job that is ready."""
     try:
-        queue = call(server, DESCRIBE_QUEUE(group=group, topic=topic))
+        queue = await link.call(DESCRIBE_QUEUE(group=group, topic=topic))
     except LogMQError:
         return []
     obstacles = ["its queue is paused"] if queue.paused else []

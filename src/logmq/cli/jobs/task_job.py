@@ -1,5 +1,6 @@
 """`logmq task job` and `wait`, which are about a single job."""
 
+from functools import partial
 from math import inf
 
 import click
@@ -46,7 +47,7 @@ def job(uuid: str, group: str, queue: str | None, server: Address, output: Outpu
         parents = _parents_of(server, group, topic, id)
         _print_parents(group, [(parent, _state_of(server, group, parent, found)) for parent in parents])
 
-    original = last_original(server, group, topic, found)
+    original = call(server, lambda link: last_original(link, group, topic, found))
     if original.job is not found:
         click.echo("\nmerged into this job:")
         group_queues.print_job(original.job)
@@ -119,7 +120,9 @@ def wait_and_print(
     deadline_s = monotonic() + timeout_s
     while True:
         answer = group_queues.wait_for_end(server, group, topic, id, max(0, deadline_s - monotonic()))
-        original = None if answer is None else next_original(server, group, topic, decode_answer(answer, JobAnswer))
+        if answer is None:
+            break
+        original = call(server, partial(next_original, group=group, topic=topic, job=decode_answer(answer, JobAnswer)))
         if original is None:
             break
         topic, id = original.topic, original.job.id

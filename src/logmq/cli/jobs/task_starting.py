@@ -283,7 +283,7 @@ def _report(
     found = _look_up(server, group, job)
     uuid = job.uuid or (None if found is None else found.uuid)
     reference = uuid or job.id
-    prospect = None if found is None else prospect_after(server, group, job.topic, found)
+    prospect = None if found is None else call(server, lambda link: prospect_after(link, group, job.topic, found))
     if prospect is not None and prospect.merged_into is not None:
         lines = [f"merged the call of {job.task} into job {prospect.merged_into}, so it does not run separately"]
         subject = "that job"

@@ -1,11 +1,14 @@
 """The commands that start or retry jobs choose the task's queue, and say what will really happen."""
 
 import json
+import sys
 
 import pytest
+from tests.support.steps import Steps
 from tests.unit.cli.logmq_command import logmq as command
 
 import logmq
+from logmq.client.http_link import HttpLink
 
 NEVER = "0 3 29 2 *"
 
@@ -101,6 +104,23 @@ def test_a_retry_of_many_jobs_says_that_their_queue_is_paused(broker, run, words
     headline, reason, extent = err.splitlines()
     assert (out, headline, extent) == ("", "12 jobs made ready", "10 of the 12 jobs were looked at")
     assert reason.endswith("its queue is paused, and no worker serves its queue (the same for 9 more)")
+
+
+def test_a_retry_looks_at_its_jobs_on_one_connection(broker, run):
+    pay = broker.task(name="pay", max_attempts=1)(fail)
+
+    def links_of_retry(new_count):
+        broker.enqueue_many([pay.bind(number) for number in range(new_count)])
+        broker.work(timeout=0)
+        steps = Steps({HttpLink.__init__: "links"}, who=lambda: "command")
+        sys.setprofile(steps)
+        try:
+            run("task", "retry", "pay")
+        finally:
+            sys.setprofile(None)
+        return steps.counts["command: links"]
+
+    assert 0 < links_of_retry(1) == links_of_retry(9)
 
 
 def test_a_retry_looks_at_each_queue(broker, run):

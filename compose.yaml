@@ -23,7 +23,7 @@ services:
     # again before the broker serves anybody: see docs/running/troubleshooting.md.
     restart: unless-stopped
     # Longer than the broker takes to finish its requests.
-    stop_grace_period: 30s
+    stop_grace_period: 45s
     ulimits:
       # One descriptor per connection, open segment and open index.
       nofile:

@@ -93,7 +93,7 @@ def test_each_step_of_a_job_begins_at_a_function_that_exists() -> None:
     section = (ROOT / "ARCHITECTURE.md").read_text().partition("## The path of a job\n")[2].partition("\n## ")[0]
     named_function = r"`([\w.]+)`\s+in\s+`([\w/]+\.py)`"
 
-    steps = re.findall(r"^\d+\. .*", section, re.MULTILINE)
+    steps = re.findall(r"^\d+\. .*(?:\n +.*)*", section, re.MULTILINE)
     assert steps
     for step in steps:
         assert re.search(f"Begin at {named_function}", step), step

@@ -5,17 +5,25 @@ reads of a takeover would then measure that server, whereas S3 answers them all 
 """
 
 import asyncio
+import hashlib
 import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from typing import NamedTuple
 from urllib.parse import parse_qs, unquote, urlsplit
 
 DELAY_S = 0.03
 BUCKET = "bucket"
 _MODIFIED = "2026-01-01T00:00:00Z"
+
+
+class _Object(NamedTuple):
+    data: bytes
+    etag: str
+    """The MD5 sum, as on S3. With any other ETag, a broker would read each object back."""
 
 
 @dataclass(slots=True)
@@ -31,7 +39,7 @@ class Endpoint:
 @contextmanager
 def running_store(count: int) -> Iterator[list[Endpoint]]:
     """Serve one bucket at so many endpoints, on a thread."""
-    loop, objects = asyncio.new_event_loop(), dict[str, bytes]()
+    loop, objects = asyncio.new_event_loop(), dict[str, _Object]()
     endpoints = [Endpoint() for _ in range(count)]
     for endpoint in endpoints:
         starting = asyncio.start_server(partial(_serve, objects, endpoint), "127.0.0.1", 0, backlog=1024)
@@ -44,7 +52,7 @@ def running_store(count: int) -> Iterator[list[Endpoint]]:
 
 
 async def _serve(
-    objects: dict[str, bytes], endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    objects: dict[str, _Object], endpoint: Endpoint, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
     with suppress(OSError, EOFError):
         while True:
@@ -57,18 +65,18 @@ async def _serve(
             elif not endpoint.is_silent:
                 await asyncio.sleep(DELAY_S)
                 status, more, answer = _answer(objects, method, target, headers.get("range", ""), body)
-                head = f'HTTP/1.1 {status}\r\nETag: "0"\r\nContent-Length: {len(answer)}\r\n{more}\r\n'
+                head = f"HTTP/1.1 {status}\r\nContent-Length: {len(answer)}\r\n{more}\r\n"
                 writer.write(head.encode() + answer)
     writer.close()
 
 
-def _answer(objects: dict[str, bytes], method: str, target: str, span: str, body: bytes) -> tuple[str, str, bytes]:
+def _answer(objects: dict[str, _Object], method: str, target: str, span: str, body: bytes) -> tuple[str, str, bytes]:
     """The status, further headers and the body."""
     url = urlsplit(target)
     name = unquote(url.path).removeprefix(f"/{BUCKET}").lstrip("/")
     if method == "PUT":
-        objects[name] = body
-        return "200 OK", "", b""
+        objects[name] = _Object(body, hashlib.md5(body, usedforsecurity=False).hexdigest())
+        return "200 OK", f'ETag: "{objects[name].etag}"\r\n', b""
     if method == "POST":
         names = re.findall("<Key>(.*?)</Key>", body.decode())
         for deleted in names:
@@ -76,13 +84,21 @@ def _answer(objects: dict[str, bytes], method: str, target: str, span: str, body
         return _list("DeleteResult", [f"<Deleted><Key>{deleted}</Key></Deleted>" for deleted in names])
     if not name:
         prefix = parse_qs(url.query)["prefix"][0]
-        entry = f"<Contents><Key>{{}}</Key><Size>1</Size><LastModified>{_MODIFIED}</LastModified></Contents>"
-        return _list("ListBucketResult", [entry.format(one) for one in sorted(objects) if one.startswith(prefix)])
+        entries = [_entry(one, objects[one]) for one in sorted(objects) if one.startswith(prefix)]
+        return _list("ListBucketResult", entries)
     if name not in objects:
         return "404 Not Found", "", b"<Error><Code>NoSuchKey</Code></Error>"
     start, last = map(int, span.removeprefix("bytes=").split("-"))
-    data = objects[name][start : last + 1]
-    return "206 Partial Content", f"Content-Range: bytes {start}-{start + len(data) - 1}/{len(objects[name])}\r\n", data
+    whole, etag = objects[name]
+    if not (data := whole[start : last + 1]):
+        return "416 Range Not Satisfiable", "", b"<Error><Code>InvalidRange</Code></Error>"
+    more = f'ETag: "{etag}"\r\nContent-Range: bytes {start}-{start + len(data) - 1}/{len(whole)}\r\n'
+    return "206 Partial Content", more, data
+
+
+def _entry(name: str, stored: _Object) -> str:
+    size = len(stored.data)
+    return f"<Contents><Key>{name}</Key><Size>{size}</Size><LastModified>{_MODIFIED}</LastModified></Contents>"
 
 
 def _list(tag: str, entries: list[str]) -> tuple[str, str, bytes]:

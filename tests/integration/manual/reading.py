@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from tests.integration.broker import environment
+from tests.integration.broker import BrokerProcess, environment
 from tests.integration.manual.shells import shell
 
 ROOT = Path(__file__).parents[3]
@@ -50,6 +50,15 @@ def follow(steps: Iterable[tuple[str, str, str | None]], folder: Path, address: 
                 line = code.replace("localhost:8080", address)
                 printed = shell(f"exec 2>&1; {line}", folder, {"LOGMQ_SERVER": address})
                 assert shown is None or printed == shown, (code, printed)
+
+
+def type_the_readmes_lines_into_nc(broker: BrokerProcess) -> None:
+    """Each command gets the answer that the README shows."""
+    (conversation,) = re.findall(r"^```text\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
+    lines = iter(conversation.splitlines()[1:])
+    with broker.client() as client:
+        for command, answer in zip(lines, lines, strict=True):
+            assert client.ask(command.encode()).decode() == answer
 
 
 @contextmanager

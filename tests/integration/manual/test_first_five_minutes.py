@@ -17,6 +17,7 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess, environment
+from tests.integration.manual.reading import type_the_readmes_lines_into_nc
 from tests.integration.manual.shells import shell
 from tests.integration.output import Output
 
@@ -91,15 +92,13 @@ def test_the_readmes_first_screen() -> None:
     assert "pip install .\n" in install
     assert [typed(line) for line in in_a_checkout.splitlines()] == ["make serve", "make test"]
     assert README.index("```python") < README.index(in_a_checkout)
-    assert len(README[: README.index("make test")].split()) < 250
+    assert README[: README.index("make test")].count("\n") < 40
 
 
 def test_the_readmes_conversation_with_nc_happens(tmp_path: Path) -> None:
-    (conversation,) = blocks("text")
-    lines = iter(conversation.splitlines()[1:])
-    with BrokerProcess(tmp_path / "data") as broker, broker.client() as client:
-        for command, answer in zip(lines, lines, strict=True):
-            assert client.ask(command.encode()).decode() == answer
+    assert '"fruit"' not in README, "a topic that the Python API has made has no byte offsets"
+    with BrokerProcess(tmp_path / "data") as broker:
+        type_the_readmes_lines_into_nc(broker)
 
 
 # -- from nothing ----------------------------------------------------------------------------------------------------

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from tests.integration.broker import BrokerProcess
-from tests.integration.manual.reading import ROOT, examples, follow
+from tests.integration.manual.reading import ROOT, examples, follow, type_the_readmes_lines_into_nc
 
 _NAVIGATION = (ROOT / "mkdocs.yml").read_text()
 _LEFT_OUT = ("testing.md", "production.md", "kafka-clients.md", "streams.md", "schemas.md")
@@ -13,13 +13,6 @@ _LEFT_OUT = ("testing.md", "production.md", "kafka-clients.md", "streams.md", "s
 GUIDES = [
     page for page in re.findall(r"docs/(?:start|jobs|events)/\S+", _NAVIGATION) if Path(page).name not in _LEFT_OUT
 ]
-
-
-def type_the_readmes_lines_into_nc(broker: BrokerProcess) -> None:
-    conversation = re.search(r"^\$ nc .*?\n(.*?)^```", (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
-    lines = conversation[1].splitlines()
-    with broker.client() as client:
-        assert [client.ask(command.encode()).decode() for command in lines[::2]] == lines[1::2]
 
 
 @pytest.mark.slow

@@ -300,8 +300,9 @@ wait_timeout_option = click.option(
 def wait(name: str, topic: str, id: str, timeout_ms: int | None, server: Address, output: OutputFormat) -> None:
     """Wait until a job has ended, and print its result.
 
-    The exit code is 4 if it has failed its last attempt, 5 if it was cancelled or has expired, and 124 if the time is
-    over. It is 0 if the job is done, was a duplicate, or has ended without a record. The JSON format has the whole job.
+    The exit code is 4 if the job has failed its last attempt or its result has a problem, 5 if it was cancelled or has
+    expired, and 124 if the time is over. The code is 0 if the job is done, was a duplicate, or has ended without a
+    record. The JSON format has the whole job.
 
     \b
         logmq group wait tasks default 0-17 --timeout 1m

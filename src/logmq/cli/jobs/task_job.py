@@ -105,8 +105,9 @@ def wait(
     For a unique job that was merged, it waits for the job that does the work. For a task of Celery, it waits until
     the worker has reported the last run.
 
-    The exit code is 0 only if the job is done. It is 4 if the job has failed, 5 if it was cancelled or has expired, 6
-    if it was a duplicate or no record says how it has ended, and 124 if the time is over.
+    The exit code is 0 only if the job is done. It is 4 if the job has failed or its result has a problem, 5 if the job
+    was cancelled or has expired, 6 if it was a duplicate or no record says how it has ended, and 124 if the time is
+    over.
     """
     topic, id = locate_job(server, group, queue, uuid)
     wait_and_print(server, group, topic, id, timeout_ms, output)

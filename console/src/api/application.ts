@@ -18,7 +18,7 @@ export const getFailures = (scope: Scope, task: string, release: string, signal:
 
 /** A job that a search has found, as it is now. */
 export async function getJobState(group: string, found: FoundJob, signal: AbortSignal): Promise<FoundJob> {
-  const path = `/groups/${segment(group)}/queues/${segment(found.topic)}/jobs/${segment(found.id)}?secrets=false`;
+  const path = `/groups/${segment(group)}/queues/${segment(found.topic)}/jobs/${segment(found.id)}`;
   const { state, attempts, worker, error, time_ms, record, ended = null, waits_for = null } = await call<Job>(path, { signal });
   const enqueued_ms = record?.timestamp_ms ?? (found.ended ? null : found.time_ms);
   return {

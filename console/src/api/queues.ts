@@ -41,7 +41,7 @@ export interface JobsQuery {
 
 /** With a search, a page can be empty although more pages follow. */
 export const getJobs = async (queue: QueueName, wanted: JobsQuery, signal: AbortSignal): Promise<JobPage> => {
-  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, decode: true, secrets: "false" })}`, { signal });
+  const page = await call<JobPage>(`${pathOf(queue)}/jobs${query({ ...wanted, decode: true })}`, { signal });
   return { ...page, jobs: page.jobs.map(trimmed) };
 };
 
@@ -71,7 +71,7 @@ function parseJob(text: string): JobWithTexts {
 }
 
 export const getJob = (queue: QueueName, id: string, signal: AbortSignal) =>
-  call<JobWithTexts>(`${pathOf(queue)}/jobs/${segment(id)}?decode=true&history=true&secrets=false`, { signal, parse: parseJob });
+  call<JobWithTexts>(`${pathOf(queue)}/jobs/${segment(id)}?decode=true&history=true`, { signal, parse: parseJob });
 
 /** A page of the jobs that a job runs after, without the first `after` of them. */
 export const getParents = (queue: QueueName, id: string, after: number, signal: AbortSignal) =>

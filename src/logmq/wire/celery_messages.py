@@ -97,27 +97,25 @@ def with_plain_uuids(json: str) -> str:
     return _WRAPPED_UUID.sub(r'"\1-\2-\3-\4-\5"', json)
 
 
-def hides_arguments(headers: _Headers, body: bytes, *, if_unknown: bool) -> bool:
+def hides_arguments(headers: _Headers, body: bytes) -> bool:
     """Whether the body of a message has something that the descriptions of its arguments leave out on purpose.
 
-    If the sender does not say, the descriptions are compared with the body. For a pickled or compressed body this
-    returns `if_unknown`, unless the sender has hidden nothing.
+    If the sender does not say, the descriptions are compared with the body. A pickled or compressed body cannot be
+    compared, and then counts as hiding something.
     """
     if (envelope := _envelope_in(headers, _ARGUMENTS_DECODER)) is None:
         return False
     if b'argsrepr"' in body:  # a later task of a chain, or a callback, has a description of its own
         return True
-    if envelope.hides_arguments is False:
-        return False
+    if isinstance(envelope.hides_arguments, bool):
+        return envelope.hides_arguments
 
     described = envelope.headers
     try:
         args, kwargs, *_ = msgspec.json.decode(body, type=list)
-        if envelope.hides_arguments:
-            return True
         return not (describes(described.argsrepr, args) and describes(described.kwargsrepr, kwargs))
     except ValueError, RecursionError:
-        return if_unknown
+        return True
 
 
 def describes(description: str, arguments: object) -> bool:

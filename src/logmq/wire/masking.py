@@ -52,13 +52,10 @@ _decode_arguments = msgspec.json.Decoder(_Arguments).decode
 _decode_exactly = msgspec.json.Decoder(float_hook=Raw).decode
 
 
-def masked(message: BatchRecord, announced: SecretParameters, *, in_doubt: bool = True) -> BatchRecord:
-    """The message with `MASK` in place of its secrets. Returns the same object if it has none.
-
-    `in_doubt` says whether to mask a body of Celery that cannot be checked for secrets.
-    """
+def masked(message: BatchRecord, announced: SecretParameters) -> BatchRecord:
+    """The message with `MASK` in place of its secrets. Returns the same object if it has none."""
     value = message.value or b""
-    if hides_arguments(message.headers, value, if_unknown=in_doubt):
+    if hides_arguments(message.headers, value):
         return replace(message, value=msgspec.json.encode(MASK))
     if not (paths := _secrets_in(value) + _announced_in(value, announced)):
         return message

@@ -326,6 +326,6 @@ def _answer(entry: Entry, problem: str | None) -> ScheduleAnswer:
 
 
 def _message(definition: Definition, announced: SecretParameters) -> ScheduleMessage:
-    shown = masked(BatchRecord(0, 0, definition.key, definition.value, definition.headers), announced, in_doubt=False)
+    shown = masked(BatchRecord(0, 0, definition.key, definition.value, definition.headers), announced)
     headers = [HeaderAnswer(name, field_of(value)) for name, value in shown.headers]
     return ScheduleMessage(field_of(shown.key), field_of(shown.value), headers)

@@ -28,7 +28,7 @@ from logmq.wire.job_state import (
     StalledTask,
 )
 
-_Secrets = Annotated[bool, Meta(description="true unmasks `record`; false also masks Celery's pickled bodies")]
+_Secrets = Annotated[bool, Meta(description="return `record` with its secrets unmasked")]
 
 
 class QueuesQuery(Query, frozen=True):
@@ -157,7 +157,7 @@ class JobQuery(DecodingQuery, frozen=True):
         Meta(ge=0, le=HTTP_READ_TIME_MAX_MS, description="long poll: how long to wait until the job has ended"),
     ] = 0
     history: Annotated[bool, Meta(description="add the records of all its attempts")] = False
-    secrets: _Secrets | None = None
+    secrets: _Secrets = False
 
 
 class FindJobQuery(JobQuery, frozen=True):
@@ -177,7 +177,7 @@ class JobsQuery(DecodingQuery, frozen=True):
     limit: Annotated[int, Meta(ge=1, le=JOBS_LISTED_MAX, description="jobs in one page")] = 100
     values: Annotated[Values, Meta(description="json: values that are JSON are given as JSON")] = "text"
     search: Annotated[str, Meta(description="a case-insensitive substring of the id, message or error")] = ""
-    secrets: _Secrets | None = None
+    secrets: _Secrets = False
 
 
 class JobAnswer(Struct, frozen=True, omit_defaults=True):

@@ -383,21 +383,27 @@ def test_what_celerys_description_hides_is_in_no_view(broker, app, capsys):
     assert PASSWORD.encode() in broker.queue(*CELERY_QUEUE[:2]).job("0-0").message.value
 
 
-def test_programs_still_get_a_pickled_body_but_people_do_not(broker, app, capsys):
-    app.send_task("log_in", ["ada", PASSWORD], argsrepr="('ada', '***')", serializer="pickle")
-    broker.queue(*CELERY_QUEUE[:2]).create()
-    (job,) = get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready").json()["jobs"]
-    assert "masked" not in job
-
+@pytest.mark.parametrize("encoding", [{"serializer": "pickle"}, {"compression": "zlib"}], ids=["pickle", "zlib"])
+def test_a_body_that_is_not_json_is_masked_unless_a_program_asks_for_it(broker, app, encoding):
+    app.send_task("log_in", ["ada", PASSWORD], argsrepr="('ada', '***')", **encoding)
+    (job,) = celery_jobs(broker)
+    assert job["masked"]
+    assert job["record"]["value"] == json.dumps(MASK)
     assert found_by(broker, PASSWORD, *CELERY_QUEUE) == [0, 0]
-    shown = processes.logmq("task", "job", job["uuid"], "--group", "shop", "--server", broker.address)[1]
+
+    command = ["task", "job", job["uuid"], "--group", "shop", "--server", broker.address]
+    shown = processes.logmq(*command)[1]
     assert "'ada', '***'" in shown
     assert PASSWORD not in shown
+    assert MASK in processes.logmq(*command, "--format", "json")[1]
+
+    (stored,) = broker.topic(CELERY_QUEUE[1]).read()
+    assert broker.queue(*CELERY_QUEUE[:2]).job(job["id"]).message.value == stored.value
 
 
 def celery_jobs(broker):
     broker.queue(*CELERY_QUEUE[:2]).create()
-    return get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready", secrets="false").json()["jobs"]
+    return get(broker, "/groups/shop/queues/shop.queue.celery/jobs", state="ready").json()["jobs"]
 
 
 def which_are_masked(broker):

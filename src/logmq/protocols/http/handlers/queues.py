@@ -3,7 +3,6 @@
 import json
 import re
 from collections.abc import Sequence
-from functools import partial
 from hashlib import sha256
 from itertools import groupby
 from typing import Any
@@ -310,15 +309,14 @@ def _parent_answer(parent: ParentReport) -> ParentAnswer:
 
 
 async def _job_answers(
-    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView, *, with_secrets: bool | None
+    context: HttpContext, topic: str, jobs: Sequence[JobReport], view: RecordView, *, with_secrets: bool
 ) -> list[JobAnswer]:
     """Jobs with their messages, if they still have them."""
     stored = {job.id: job.record for job in jobs if job.record is not None}
     shown = stored
     if not with_secrets:
-        in_doubt = with_secrets is False  # programs that do not ask still get the pickled bodies of Celery
-        mask = partial(masked, announced=context.broker.queue_registry.secret_parameters(topic), in_doubt=in_doubt)
-        shown = {id: mask(stored[id]) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
+        announced = context.broker.queue_registry.secret_parameters(topic)
+        shown = {id: masked(stored[id], announced) async for id in in_turns(list(stored), _MASKED_PER_TURN)}
 
     records: dict[JobId, RecordAnswer] = {}
     for partition, of_partition in groupby(shown, lambda id: id.partition):

@@ -1,1 +1,0 @@
-import{Mr as e,Nn as t,ln as n,wn as r}from"./index-qpiOuLlk.js";function i(n,r,i={}){return t(`tasks`,...n?[n]:[])+e({...i,...r})}var a={delayed:`warn`,waiting:`warn`,running:`accent`,done:`good`,retried:`warn`,failed:`bad`,expired:`warn`};function o({state:e}){return r(n,{tone:a[e]??`plain`,children:e})}export{i as n,o as t};

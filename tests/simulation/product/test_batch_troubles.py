@@ -3,7 +3,8 @@
 import asyncio
 import logging
 from collections import deque
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from itertools import chain, pairwise
 from random import Random
 
@@ -289,8 +290,19 @@ async def test_batches_that_cannot_be_decoded_cause_no_pause(simulation: Simulat
         await sink.mq.topic("numbers", str).send_many(["no number"] * 32, partition=index)
     Picky(simulation, sink, batch_size=32)
 
-    worker = asyncio.create_task(simulation.work(sink.mq, **slots))
-    await asyncio.sleep(10)
+    deadline_s = simulation.now_s + 10
+
+    @contextmanager
+    def starting() -> Iterator[None]:
+        """Simulated children die at random. The time in which the next child starts is no pause of the queue."""
+        nonlocal deadline_s
+        began_s = simulation.now_s
+        yield
+        deadline_s += simulation.now_s - began_s
+
+    worker = asyncio.create_task(simulation.work(sink.mq, lifespan=starting, **slots))
+    while simulation.now_s < deadline_s:  # noqa: ASYNC110 - in virtual time
+        await asyncio.sleep(0.1)
     worker.cancel()
     assert (await sink.queue.info()).failed == 256
 

@@ -84,6 +84,8 @@ class ClusterMaintenance:
         self.collector = Collector(leadership.kv, objects, pages, clock)
         self._confirmation = Confirmation(leadership.kv, metrics.problems, clock, config.cluster_resume_retention_ms)
         self.overdue = OverdueRecords(objects, partitions.cache)
+        self._overdue_search_s = clock.monotonic()
+        """When to search for overdue records again. Whole extents are cheap to check, so they expire in each round."""
         self._partitions = partitions
         self._leadership = leadership
         self._pipeline = pipeline
@@ -193,9 +195,10 @@ class ClusterMaintenance:
                 start = await retained_from(self.paging.pages, log, spec.settings, self._clock.now_ms())
                 if start > log.start_offset:
                     expired.append((spec, start))
-                elif unheld_end(self.held_from, spec.partition, log.stable_end) > start:
+                else:
                     others.append((spec, log))
-        expired += await self.overdue.new_starts(others, self._clock.now_ms())
+        if self._clock.monotonic() >= self._overdue_search_s:
+            expired += await self._overdue_starts(others)
 
         trims: dict[int, int] = {}
         for spec, start in expired:
@@ -208,6 +211,18 @@ class ClusterMaintenance:
         if trims:
             await self._pipeline.change(trims=trims)
             await self._measure()
+
+    async def _overdue_starts(self, logs: list[tuple[LogSpec, LaneLog]]) -> list[tuple[LogSpec, int]]:
+        """Where these logs have to start if their first records are overdue. The next round continues a long search."""
+        unheld = [
+            (spec, log)
+            for spec, log in logs
+            if unheld_end(self.held_from, spec.partition, log.stable_end) > log.start_offset
+        ]
+        starts = await self.overdue.new_starts(unheld, self._clock.now_ms())
+        if not self.overdue.has_more:
+            self._overdue_search_s = self._clock.monotonic() + self._config.retention_check_interval_ms / 1000
+        return starts
 
     def _expire(self) -> None:
         if self._clock.monotonic() < self._producers_kept_until:

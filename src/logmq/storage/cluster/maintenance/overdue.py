@@ -25,6 +25,8 @@ class OverdueRecords:
     """Remembers the time of each log's first record, so that a log is read only after its start has moved."""
 
     def __init__(self, objects: Objects, cache: ExtentCache) -> None:
+        self.has_more = False
+        """Whether the last search has left some logs to a later call."""
         self._objects = objects
         self._cache = cache
         self._oldest: dict[int, DatedOffset] = {}
@@ -44,12 +46,15 @@ class OverdueRecords:
         self._download_count = 0
 
         starts = []
+        self.has_more = True
         with suppress(ServiceTimeout):
             for spec, log in dated.values():
                 if (start := await self._new_start(spec, log, now_ms)) is not None:
                     starts.append((spec, start))
                 if self._download_count >= _DOWNLOADS_PER_ROUND:
                     break
+            else:
+                self.has_more = False
         return starts
 
     async def _new_start(self, spec: LogSpec, log: LaneLog, now_ms: int) -> int | None:

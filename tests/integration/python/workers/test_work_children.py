@@ -128,6 +128,64 @@ def test_no_child_inherits_what_the_relay_of_an_outbox_opens(broker: Broker, nam
     assert lines_of(app(text, main)) == ["[]", "[]", "['relay']"]
 
 
+@linux_only
+@pytest.mark.parametrize("buffering", [0, 4])
+def test_each_child_has_its_own_position_in_a_file_that_is_open_for_reading(
+    broker: Broker, name: str, app: Any, buffering: int
+) -> None:
+    """The file is deleted, and both the parent and each child read on from where the program was at the call."""
+    filled(broker, name, b"a", b"b", b"c")
+    text = f"""
+        Path("table").write_text("0123456789")
+        table = open("table", "rb", buffering={buffering})
+        os.remove("table")
+        table.read(2)
+        has_parent_read = multiprocessing.get_context("fork").Event()
+        is_working = multiprocessing.get_context("fork").Event()
+        def read_in_parent():
+            is_working.wait()
+            say(table.read())
+            has_parent_read.set()
+        def handle(job):
+            is_working.set()
+            has_parent_read.wait()
+            say(table.read(), os.get_inheritable(table.fileno()))
+        threading.Thread(target=read_in_parent).start()
+    """
+    assert lines_of(app(text, "work(handle, max_jobs_per_process=1)")) == ["b'23456789'"] + ["b'23456789' False"] * 3
+
+
+def test_children_draw_different_numbers_from_the_global_generators(broker: Broker, name: str, app: Any) -> None:
+    filled(broker, name, b"a", b"b", b"c")
+    text = """
+        import random
+        from numpy.random import bytes as numpy_bytes
+        def handle(job):
+            say(random.randbytes(16).hex(), numpy_bytes(16).hex())
+    """
+    numbers = " ".join(lines_of(app(text, "work(handle, max_jobs_per_process=1)"))).split()
+    assert len(set(numbers)) == 6
+
+
+def test_a_lifespan_can_seed_the_global_generators(broker: Broker, name: str, app: Any) -> None:
+    filled(broker, name, b"a", b"b")
+    text = """
+        import random, numpy.random
+        @contextmanager
+        def seeded():
+            random.seed(1)
+            numpy.random.seed(1)
+            yield
+        def handle(job):
+            say(random.random(), numpy.random.random())
+        def main():
+            work(handle, max_jobs_per_process=1, lifespan=seeded)
+            say(random.Random(1).random(), numpy.random.RandomState(1).random())
+    """
+    first, second, expected = lines_of(app(text, "main()"))
+    assert first == second == expected
+
+
 def test_a_forked_child_can_use_multiprocessing(broker: Broker, name: str, app: Any) -> None:
     """The queue's thread, which the parent has started, is started again, and is waited for at the exit."""
     filled(broker, name, b"a")

@@ -10,7 +10,9 @@ messages.py      what a child and its parent tell each other
 child.py         the life of a child
 interrupts.py    raises an exception in its job
 buffers.py       its buffered logs and telemetry
-files.py         its open files
+files.py         flushes its open files
+positions.py     its own positions in the files that it reads
+seeds.py         its own random numbers
 memory.py        its own memory
 orphans.py       ends it with its parent, and its programs with it
 """

@@ -36,7 +36,7 @@ from logmq.api.worker.runner import (
     result_of,
 )
 from logmq.api.worker.signals import listening_for_signals
-from logmq.api.worker.slots.process import buffers, files, forks, start_method
+from logmq.api.worker.slots.process import buffers, files, forks, positions, seeds, start_method
 from logmq.api.worker.slots.process.interrupts import Interrupts, Pipes
 from logmq.api.worker.slots.process.memory import OwnMemory
 from logmq.api.worker.slots.process.messages import (
@@ -211,6 +211,8 @@ class Child(JobHandle):
         """
         plan = self._plan
         if plan.is_forked:
+            positions.separate_from_parent()
+            seeds.reseed()
             databases.after_fork()
         stack.callback(databases.end_thread)
         if plan.prepare is not None:

@@ -29,7 +29,7 @@ from multiprocessing.connection import Connection, wait
 from typing import Any
 
 from logmq.api.worker import databases, signals
-from logmq.api.worker.slots.process import files, forks
+from logmq.api.worker.slots.process import files, forks, positions
 from logmq.api.worker.slots.process.child import PROCESS_NAME, ChildEnds, ChildPlan, main
 from logmq.api.worker.slots.process.interrupts import Pipes
 from logmq.api.worker.slots.process.messages import framed, read_message
@@ -206,6 +206,7 @@ class _Server:
         self, plan: ChildPlan, requests: socket.socket, signal_reports: socket.socket, programs_mask: _Mask
     ) -> None:
         gc.freeze()
+        positions.separate_from_parent()  # the parent may read on, but each child begins here
         databases.cut_off_inherited()
         os.setsid()
         self._plan = plan

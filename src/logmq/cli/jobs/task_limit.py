@@ -79,6 +79,8 @@ def limit(
         found = [call(server, OVERRIDE_LIMIT(numbers, group=group, limit=name))]
 
     nothing = f"the limit {name!r} has no override" if name else "no limit has an override"
+    if clear:
+        nothing = f"cleared the override of the limit {name!r}"
     print_list(output, list(map(asdict, found)), _HEADERS, list(map(_row, found)), nothing)
 
 

@@ -117,7 +117,7 @@ def test_an_operator_overrides_a_limit_and_finds_the_jobs_of_a_key(mq, logmq_own
     assert len(json.loads(task("jobs", "--key", key["hash"], "--format=json"))) == 4
     assert mq.cancel_jobs(None, "waiting", key=key["hash"]) == 2
 
-    task("limit", "crm", "--clear")
+    assert "cleared the override of the limit 'crm'" in task("limit", "crm", "--clear")
     assert mq.list_limit_overrides() == []
 
 

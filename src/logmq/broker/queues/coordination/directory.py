@@ -114,13 +114,13 @@ class Directory:
 
         self.group(state.group).drop_parent_keeper()  # it was made for a set of queues that had this one
         if not self._registry.of_group(state.group):
-            self.groups.pop(state.group).stop()
+            self.groups.pop(state.group).stop(UnknownGroup(state.group))
 
     def close(self) -> None:
         """Close all queues, because another broker leads the partition now, or this one is stopping."""
         for (name, _), served in self.queues.items():
             served.close(NotCoordinator(name))
-        for group in self.groups.values():
-            group.stop()
+        for name, group in self.groups.items():
+            group.stop(NotCoordinator(name))
         # These workers then find the state log closed, and get NotCoordinator.
         self.cancellation_waiters.wake(list(self.cancellation_waiters.by_key))

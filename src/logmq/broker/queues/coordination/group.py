@@ -8,6 +8,7 @@ from logmq.broker.queues.core.queue import Queue
 from logmq.broker.queues.gate.gate import Gate
 from logmq.broker.queues.serving.served import ServedQueue
 from logmq.broker.queues.trees.trees import Trees
+from logmq.errors import LogMQError
 
 
 class QueueGroup:
@@ -33,10 +34,10 @@ class QueueGroup:
         """Tell the gate, which does not exist yet when the trees are created with this callback."""
         self.gate.note_trees_ended(roots)
 
-    def stop(self) -> None:
-        """Stop all background work of the group."""
+    def stop(self, error: LogMQError) -> None:
+        """Stop all background work of the group. Requests about its trees fail with `error`."""
         self.gate.stop()
-        self.trees.close()
+        self.trees.close(error)
         self.drop_parent_keeper()
 
     def tidy_parent_keeper(self, loaded_s: float) -> ParentKeeper | None:

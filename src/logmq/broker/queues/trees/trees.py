@@ -75,9 +75,11 @@ class Trees:
         self._cancelling = Cancelling(group, context.logs.store.metrics.problems, tell_workers)
         self._waiters = KeyedWaiters[str, None]()
         """By root, the requests that wait for the end of a tree."""
+        self._closed: LogMQError | None = None
 
-    def close(self) -> None:
-        """Stop the background work, and wake the requests that wait for trees."""
+    def close(self, error: LogMQError) -> None:
+        """Stop the background work, and wake the requests that wait for trees. Those requests fail with `error`."""
+        self._closed = error
         self.endings.close()
         self.outbox_checks.close()
         self._cancelling.close()
@@ -278,7 +280,7 @@ class Trees:
         await self.endings.check(self.endings.unchecked())  # this also finds the trees that no queue has read
         listing = Listing(self.ledger, self._unread, queues)
         places = await listing.places(state, after, count_max + 1)  # one more tells whether a page follows
-        _check_open(queues)
+        self._check_open(queues)
 
         reports = [self._described(place.root) for place in places[:count_max]]
         # Meanwhile, a tree may have expired or got members in another queue.
@@ -313,7 +315,7 @@ class Trees:
         """Check whether a tree has ended, and return whether any queue has a part of it, or an unread member."""
         queues = self._queues()
         await self.endings.check([root])
-        _check_open(queues)
+        self._check_open(queues)
         return bool(self.ledger.parts_of(root)) or self._unread.count_of(root) > 0
 
     async def _wait_for_arrival(self, root: str) -> str | None:
@@ -359,9 +361,8 @@ class Trees:
         self._note_changed(root, may_have_grown=True)
         return await self._report_now(root)
 
-
-def _check_open(queues: list[Queue]) -> None:
-    """Raise the reason for which any of these queues was closed, since such a queue has forgotten its jobs."""
-    for queue in queues:
-        if queue.closed is not None:
-            raise queue.closed.with_traceback(None)
+    def _check_open(self, queues: list[Queue]) -> None:
+        """Raise the reason for which the group or any of these queues was closed, since its jobs are forgotten."""
+        for error in (self._closed, *[queue.closed for queue in queues]):
+            if error is not None:
+                raise error.with_traceback(None)

@@ -10,7 +10,7 @@ from logmq.broker.queues.gate.parent_watch import ParentWatch
 from logmq.broker.queues.gate.tree_cycles import break_tree_cycles
 from logmq.broker.queues.intake import chunks
 from logmq.broker.queues.trees import unread
-from logmq.errors import UnknownJob
+from logmq.errors import NotCoordinator, UnknownJob
 from logmq.limits import JOB_PARENT_WAIT_MS
 from logmq.runtime.turns import Turns
 from logmq.wire.http.outboxes import Finding, Look, RelayReport
@@ -195,6 +195,19 @@ async def test_a_uuid_that_is_no_root_is_an_unknown_tree(rig: Rig) -> None:
     await forest.run()
     with pytest.raises(UnknownJob, match="some jobs name it"):
         await forest.report()
+
+
+@on_one_broker
+async def test_a_coordinator_that_stops_while_a_root_is_in_an_outbox_does_not_judge_the_tree(rig: Rig) -> None:
+    """Its queues are closed, so the root would seem to be missing although it has arrived at the next coordinator."""
+    forest = await Forest.on(rig)
+    await rig.broker.outboxes.report(GROUP, "main", RelayReport())
+    report = asyncio.create_task(forest.report())
+    await asyncio.sleep(0.2)
+
+    await rig.restart()
+    with pytest.raises(NotCoordinator):
+        await report
 
 
 @on_one_broker

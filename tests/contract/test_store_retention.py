@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 from tests.contract.stores import BACKENDS, Backend, Bench, append, make_backend
 
-from logmq.config import DAY, HOUR, Config
+from logmq.config import DAY, HOUR, SECOND, Config
 from logmq.limits import INDEX_INTERVAL, MIB
 from logmq.model import Format, TopicPartition
 from logmq.records.batches import headers
@@ -193,6 +193,26 @@ async def test_an_import_loses_its_expired_records_whenever_the_oldest_is_a_quar
         data = (await store.read(T0, 15, MIB)).data
         kept = [record for position, _ in headers(data) for record in decode_from(data[position:], 15, MIB)]
         assert [record.timestamp_ms for record in kept] == times[15:]
+
+
+async def pass_check_interval(bench: Bench, store: LogStore) -> None:
+    """Let one interval pass, with the background work of each second."""
+    for _ in range(bench.config.retention_check_interval_ms // SECOND):
+        bench.clock.ms += SECOND
+        await store.maintain()
+
+
+async def test_many_overdue_logs_are_all_cut_within_one_check_interval(backend: Backend, bench: Bench) -> None:
+    """A cluster that has just started has to download a part of each log, and does only a few in each round."""
+    partitions = [TopicPartition(f"t{number}", 0) for number in range(40)]
+    for partition in partitions:
+        bench.spec(partition.topic, format=Format.BATCH, retention_ms=7 * DAY)
+    async with backend.open(bench) as store:
+        await store.append([replace(dated(NOW_MS - 20 * DAY, NOW_MS), partition=one) for one in partitions])
+
+    async with backend.open(bench) as store:
+        await pass_check_interval(bench, store)
+        assert [store.bounds(one).log_start_offset for one in partitions] == [1] * len(partitions)
 
 
 @pytest.mark.parametrize("kept", [NOW_MS - DAY, -1], ids=["recent", "undated"])

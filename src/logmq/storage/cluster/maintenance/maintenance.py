@@ -219,8 +219,8 @@ class ClusterMaintenance:
             for spec, log in logs
             if unheld_end(self.held_from, spec.partition, log.stable_end) > log.start_offset
         ]
-        starts = await self.overdue.new_starts(unheld, self._clock.now_ms())
-        if not self.overdue.has_more:
+        starts, has_more = await self.overdue.search(unheld, self._clock.now_ms())
+        if not has_more:
             self._overdue_search_s = self._clock.monotonic() + self._config.retention_check_interval_ms / 1000
         return starts
 

@@ -5,6 +5,7 @@ The index has only the latest time of an extent, so this reads the records. Thos
 
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import NamedTuple
 
 from logmq.model import Format
 from logmq.records import batches
@@ -21,12 +22,17 @@ _DOWNLOADS_PER_ROUND = 16
 """After a takeover, the first record of every log is unknown. Checkpoints must not wait until all have been read."""
 
 
+class Search(NamedTuple):
+    """The new starts of some logs, and whether another search may find more at once."""
+
+    starts: list[tuple[LogSpec, int]]
+    has_more: bool
+
+
 class OverdueRecords:
     """Remembers the time of each log's first record, so that a log is read only after its start has moved."""
 
     def __init__(self, objects: Objects, cache: ExtentCache) -> None:
-        self.has_more = False
-        """Whether the last search has left some logs to a later call."""
         self._objects = objects
         self._cache = cache
         self._oldest: dict[int, DatedOffset] = {}
@@ -39,23 +45,21 @@ class OverdueRecords:
         """Keep the records that only look expired, because their producers' dates were behind."""
         self._jumps = self._jumps.covering(jumps)
 
-    async def new_starts(self, logs: Iterable[tuple[LogSpec, LaneLog]], now_ms: int) -> list[tuple[LogSpec, int]]:
-        """Where those of these logs have to start whose first records are overdue. Some may be left to a later call."""
+    async def search(self, logs: Iterable[tuple[LogSpec, LaneLog]], now_ms: int) -> Search:
+        """Find where those of these logs have to start whose first records are overdue."""
         dated = {spec.log_id: (spec, log) for spec, log in logs if spec.format is Format.BATCH}
         self._oldest = {log_id: oldest for log_id, oldest in self._oldest.items() if log_id in dated}
         self._download_count = 0
 
         starts = []
-        self.has_more = True
         with suppress(ServiceTimeout):
             for spec, log in dated.values():
                 if (start := await self._new_start(spec, log, now_ms)) is not None:
                     starts.append((spec, start))
                 if self._download_count >= _DOWNLOADS_PER_ROUND:
-                    break
-            else:
-                self.has_more = False
-        return starts
+                    return Search(starts, has_more=True)
+            return Search(starts, has_more=bool(starts))  # the extent after a new start may be overdue too
+        return Search(starts, has_more=True)
 
     async def _new_start(self, spec: LogSpec, log: LaneLog, now_ms: int) -> int | None:
         """Where a log has to start; None unless its first record is overdue. Raises: ServiceTimeout."""

@@ -65,11 +65,13 @@ def limit(
         raise click.UsageError(str(error)) from None
 
     found = [one for one in call(server, LIST_OVERRIDES(group=group)).overrides if name in {None, one.limit}]
+    if_empty = f"the limit {name!r} has no override" if name else "no limit has an override"
     if name and clear:
         if not found:
             raise click.ClickException(f"the limit {name!r} of {group} has no override")
         call(server, CLEAR_OVERRIDE(group=group, limit=name))
         found = []
+        if_empty = f"cleared the override of the limit {name!r}"
     elif name and has_numbers:
         if not force:
             _check_application(server, group)
@@ -78,10 +80,7 @@ def limit(
         numbers = LimitNumbersBody(max_in_progress or earlier.max_in_progress, rate or earlier.rate)
         found = [call(server, OVERRIDE_LIMIT(numbers, group=group, limit=name))]
 
-    nothing = f"the limit {name!r} has no override" if name else "no limit has an override"
-    if clear:
-        nothing = f"cleared the override of the limit {name!r}"
-    print_list(output, list(map(asdict, found)), _HEADERS, list(map(_row, found)), nothing)
+    print_list(output, list(map(asdict, found)), _HEADERS, list(map(_row, found)), if_empty)
 
 
 def _check_application(server: Address, group: str) -> None:

@@ -155,6 +155,39 @@ def test_each_child_has_its_own_position_in_a_file_that_is_open_for_reading(
     assert lines_of(app(text, "work(handle, max_jobs_per_process=1)")) == ["b'23456789'"] + ["b'23456789' False"] * 3
 
 
+@linux_only
+@pytest.mark.parametrize("mode", ["r", "a"])
+def test_a_lock_on_an_inherited_file_excludes_other_processes(broker: Broker, name: str, app: Any, mode: str) -> None:
+    filled(broker, name, b"a")
+    text = f"""
+        import fcntl
+        Path("lock").touch()
+        lock = open("lock", {mode!r})
+        def handle(job):
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                say("excluded")
+    """
+    assert lines_of(app(text, "fcntl.flock(lock, fcntl.LOCK_EX); work(handle)")) == ["excluded"]
+
+
+def test_the_parent_and_its_children_do_not_overwrite_each_others_lines(broker: Broker, name: str, app: Any) -> None:
+    filled(broker, name, b"1", b"2")
+    text = """
+        files = [open(mode, mode, buffering=0) for mode in ("wb", "ab")]
+        def write(line):
+            for file in files:
+                file.write(line)
+        def main():
+            write(b"0")
+            work(lambda job: write(job.value), max_jobs_per_process=1)
+            write(b"3")
+            say(*[Path(file.name).read_text() for file in files])
+    """
+    assert lines_of(app(text, "main()")) == ["0123 0123"]
+
+
 def test_children_draw_different_numbers_from_the_global_generators(broker: Broker, name: str, app: Any) -> None:
     filled(broker, name, b"a", b"b", b"c")
     text = """

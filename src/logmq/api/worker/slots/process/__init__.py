@@ -11,7 +11,7 @@ child.py         the life of a child
 interrupts.py    raises an exception in its job
 buffers.py       its buffered logs and telemetry
 files.py         flushes its open files
-positions.py     its own positions in the files that it reads
+positions.py     its own positions and locks in inherited files
 seeds.py         its own random numbers
 memory.py        its own memory
 orphans.py       ends it with its parent, and its programs with it

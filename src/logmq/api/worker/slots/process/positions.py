@@ -1,7 +1,8 @@
-"""Gives a forked process its own position in each file that the program has opened only for reading.
+"""Gives a forked process its own position in each file that the program has opened for reading or appending.
 
-A fork shares the positions with its parent, so a job that seeks and reads would get the bytes of another job. A file
-that is open for writing stays shared, since its writers would otherwise overwrite each other.
+A fork shares the positions with its parent, so a job that seeks and reads would get the bytes of another job. It also
+shares the locks of `flock`, which then exclude nobody. A file that is open for other writes stays shared, since its
+writers would otherwise overwrite each other.
 """
 
 import os
@@ -28,11 +29,12 @@ def _reopen(entry: Path) -> None:
 
     descriptor = int(entry.name)
     flags = fcntl.fcntl(descriptor, fcntl.F_GETFL)
-    if flags & os.O_ACCMODE != os.O_RDONLY or not stat.S_ISREG(os.fstat(descriptor).st_mode):
+    writes_at_position = flags & os.O_ACCMODE != os.O_RDONLY and not flags & os.O_APPEND
+    if writes_at_position or not stat.S_ISREG(os.fstat(descriptor).st_mode):
         return
 
     position = os.lseek(descriptor, 0, os.SEEK_CUR)
-    own = os.open(entry, flags & ~os.O_NOFOLLOW)
+    own = os.open(entry, flags & ~(os.O_NOFOLLOW | os.O_TMPFILE))  # these applied to the first path
     try:
         os.lseek(own, position, os.SEEK_SET)
         os.dup2(own, descriptor, inheritable=os.get_inheritable(descriptor))

@@ -7,7 +7,7 @@ import sys
 
 
 def reseed() -> None:
-    """Replace NumPy's generator with a new one, if NumPy has any. `seed` would wait for a lock of the parent."""
+    """Replace NumPy's generator with a new one, if the program has loaded that module."""
     if (random := sys.modules.get("numpy.random")) is not None:
         kind = type(random.get_bit_generator())
-        random.set_bit_generator(kind())
+        random.set_bit_generator(kind())  # `seed` would wait for ever if a thread of the parent had the lock

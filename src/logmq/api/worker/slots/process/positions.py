@@ -34,7 +34,8 @@ def _reopen(entry: Path) -> None:
         return
 
     position = os.lseek(descriptor, 0, os.SEEK_CUR)
-    own = os.open(entry, flags & ~(os.O_NOFOLLOW | os.O_TMPFILE))  # these applied to the first path
+    kept_flags = os.O_ACCMODE | os.O_APPEND | os.O_SYNC  # others, such as O_NOFOLLOW, were meant for the first path
+    own = os.open(entry, flags & kept_flags)
     try:
         os.lseek(own, position, os.SEEK_SET)
         os.dup2(own, descriptor, inheritable=os.get_inheritable(descriptor))
